@@ -3,9 +3,9 @@
 The agent is the node's daemon, like the kubelet. This module has only types and functions without I/O. The
 node's image store in `store.py` implements `Images`.
 
-The masters (the control plane) run a built-in registry, which holds the images of `orchestra push`. The names
-of these images have no registry host. A *pushed folder* is such an image without a base image: it contains
-only /app, and its containers get all other files from the node's own root file system.
+Unlike Kubernetes, the masters (the control plane) run a built-in registry, to which users upload images with
+`orchestra push`. The names of these images have no registry host. A *pushed folder* is such an image without
+a base image: it contains only /app, and its containers get all other files from the node's root file system.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -20,6 +20,7 @@ from orchestra.images.oci import labels
 PULL_ERROR: Final = "ErrImagePull"
 NEVER_PULL: Final = "ErrImageNeverPull"
 INVALID_NAME: Final = "InvalidImageName"
+# For a node that runs containers as plain processes, without Linux namespaces.
 ONLY_PUSHED_FOLDERS_MESSAGE: Final = (
     "this node has no namespaces, so it runs only what `orchestra push` has stored without a base or a "
     "Dockerfile (other images need an agent that is root, without --runtime=host)"
@@ -41,8 +42,8 @@ class ImageFailure(OrchestraError):
 class NotAPushedFolder(ImageFailure):
     """The node can run only pushed folders, since it has no Linux namespaces, and the image is not one.
 
-    It is also raised if the masters could not be asked whether the image is a pushed folder. `masters_error`
-    is then the error of that request, and otherwise "".
+    It is also raised if the request that asks the masters whether the image is a pushed folder fails.
+    `masters_error` is then the error of that request, and otherwise "".
     """
 
     def __init__(self, masters_error: str = "") -> None:
@@ -106,7 +107,7 @@ class ListedImage:
     # The image's names, each with its tag.
     names: tuple[str, ...]
     size_bytes: int
-    # When the image was last pulled, held or released, in nanoseconds since the Unix epoch.
+    # When the image was last pulled, or a caller began or ceased to use it, in Unix nanoseconds.
     used_ns: int
     # Whether the image is in use, and so cannot be removed. See `Images`.
     is_held: bool

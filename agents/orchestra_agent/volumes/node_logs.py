@@ -4,9 +4,11 @@
     containers/<pod>_<namespace>_<container>-<id>.log        a symlink to that file
 
 A log shipper mounts only this folder, so the files themselves must be in it. The agent (the node daemon, like
-the kubelet) also keeps a directory for each pod, whose entry `logs` is then a symlink to the pod's log
-folder. That symlink is the parameter `link` below. The agent removes only log folders to which such a symlink
-points, since other agents or a kubelet on the same machine may use the same log folder.
+the kubelet) also has a private directory for each pod, whose name ends with `_<uid>`. In it, `logs` is a
+symlink to `pods/<namespace>_<pod>_<uid>`. Below, `link` is that symlink, and `folder` is its target.
+
+The agent removes only folders to which such a symlink points, since other agents or a kubelet on the same
+machine may use the same log folder.
 """
 
 import contextlib
@@ -30,8 +32,8 @@ _NAME_MAX: Final = 255
 def prepare(node_logs: Path) -> None:
     """Creates the subfolders of the log folder.
 
-    Call it before the container runtime starts. The runtime keeps containers from seeing these subfolders,
-    but only if they already exist.
+    Call it before the container runtime starts. Orchestra's containers can share the node's file system, so
+    the runtime hides other pods' logs from them. It can hide only a folder that exists when it starts.
     """
     try:
         (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
@@ -110,8 +112,8 @@ def remove_container_links(folder: Path, *, all_of_them: bool = False) -> None:
 def unpublish(link: Path) -> None:
     """Removes a pod's logs and their symlinks from the node's folder."""
     folder = published_folder(link)
-    # On a node without Linux namespaces, pods see the agent's files and could point the link elsewhere. So
-    # check that the folder is this pod's: its name, like that of the link's directory, ends with the pod uid.
+    # Orchestra can run pods as plain processes, without a mount namespace. Such a pod could point the link
+    # elsewhere. So check that the target's name ends with the same pod uid as the name of `link.parent`.
     if (
         folder
         and folder.parent.name == _PODS
@@ -124,8 +126,8 @@ def unpublish(link: Path) -> None:
 def resolve_host_path(link: Path, path: Path) -> Path:
     """Returns the real path for a hostPath volume.
 
-    If the node's log folder is not /var/log, then /var/log and its pods/ and containers/ are redirected to
-    it, so that log shippers work unchanged. All other paths stay as they are.
+    The agent can be configured with another log folder than /var/log. Then /var/log and its pods/ and
+    containers/ are redirected to that folder, so that log shippers work unchanged. No other path changes.
     """
     is_about_logs = path == MACHINE_LOGS or any(
         path.is_relative_to(MACHINE_LOGS / each) for each in (_PODS, _CONTAINERS)

@@ -1,6 +1,6 @@
-"""Kubernetes' REST API: a thin front end to the same object store and access control as the gRPC API.
+"""Kubernetes' REST API: a thin front end to the same objects and access control as Orchestra's own gRPC API.
 
 Start with `server.py`, which takes a request from its path to its response. `routes.py` is the routing table,
-`calls.py` is what a handler sees of a request, and `assembly.py` puts all parts together. `reading.py`,
-`writing.py` and `watching.py` have the handlers for stored objects.
+`calls.py` has the request object that handlers receive, and `assembly.py` builds the API from its routes.
+`reading.py`, `writing.py` and `watching.py` have the handlers for stored objects.
 """

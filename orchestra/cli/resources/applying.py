@@ -1,7 +1,7 @@
 """Loads the manifests of -f and applies them, client-side or server-side, for `apply` and `diff`.
 
-A `Session` is one run of the command line: its flags (`options`), its settings and its API client. `Reported`
-is an error that carries formatted lines for the user.
+A `Session` is one run of the command line: its flags (`options`), its `settings` such as the namespace, and
+its API client. `Reported` is an error that carries formatted lines for the user.
 """
 
 from functools import partial
@@ -54,8 +54,7 @@ class Applier:
         if not filenames(session):
             raise UsageError("must specify -f: a file, a folder, or - for standard input")
         validate = getattr(options, "validate", "strict")
-        # A manifest for server-side apply may be partial: it has only the fields that its manager owns. The
-        # loader asks the server about the kinds of custom objects, if there are any.
+        # A manifest for server-side apply may be partial: it has only the fields that its manager owns.
         return cls(
             session,
             await load_with_custom_kinds(
@@ -96,14 +95,16 @@ class Applier:
         client = self._session.client
         options = self._session.options
         # A dry run stores nothing, so admission would not find an object from an earlier manifest, such as
-        # the Namespace of `obj`. Such objects are sent along with `obj`.
+        # the Namespace of `obj`. Unlike Kubernetes, the server accepts such objects in the same request
+        # (`planned`), and treats them as existing.
         planned = self._planned.needed_by(obj)
         if not options.server_side:
             return await client.apply(obj, dry_run=dry_run, planned=planned)
         manifest: Any = obj
         if kind_of(obj).is_built_in:
             # Send the manifest as it is written: a protobuf message cannot represent null or an empty list.
-            manifest = self.loaded.manifests[id(obj)].data
+            parsed_manifest = self.loaded.manifests[id(obj)]
+            manifest = parsed_manifest.data
             if kind_of(obj).namespaced:
                 manifest = {
                     **manifest,
@@ -121,6 +122,7 @@ class Applier:
 
 def apply_error_lines(error: ApiError | Reported) -> list[str]:
     """Returns the lines to print for a failed apply, with advice if field managers conflict."""
+    # A Conflict lists fields (`violations`) if it is about their managers.
     if isinstance(error, Conflict) and error.violations:
         return [f"error: {error.message}", *_ADVICE]
     return format_error(error)

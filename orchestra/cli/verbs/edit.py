@@ -1,9 +1,10 @@
 """Implements `orchestra edit`, which opens objects in the user's editor, and sends the changes as a patch.
 
 Like `kubectl edit`, it reopens the editor after an invalid edit, with the errors as comments at the top.
-The exception `Reported` carries error lines that are printed as they are. `session.write` prints to standard
-output, and `session.warn` to standard error. The argument `custom=True` makes a function accept custom
-objects (those of a CustomResourceDefinition) as well as built-in ones.
+
+Raising `Reported(lines)` ends the command, and prints those lines as the error. `session.write` prints to
+standard output, and `session.warn` to standard error. The argument `custom=True` makes a function accept
+custom objects (those of a CustomResourceDefinition) as well as built-in ones.
 """
 
 import asyncio
@@ -125,8 +126,8 @@ def _parse_edited(body: str, obj: ApiObject, file_name: str) -> tuple[ManifestOb
         return None, errors_found
     if len(result.objects) != 1:
         return None, [f"there must be exactly one object, found {len(result.objects)}"]
-    # `found.data` is the object as JSON. `found.obj` is a protobuf message, or a dictionary for a custom
-    # object, which `custom_object` converts to an object with the attribute `metadata`.
+    # `found.data` is always the parsed JSON. `found.obj` is a protobuf message for a built-in kind, and
+    # otherwise a dictionary. `custom_object` wraps that dictionary, so that `edited.metadata` works for both.
     found = result.objects[0]
     edited = (
         custom_object(kind, found.obj)
@@ -151,17 +152,17 @@ def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
     It is a strategic merge patch for a built-in kind, and a JSON merge patch for a custom object, which is
     parsed as a plain dictionary.
     """
-    # `before` is both the original and the current object, which makes these three-way patches plain diffs.
+    # With the same object as `original` and `current`, a three-way patch is a plain diff against it.
     if isinstance(edited, dict):
-        return three_way_merge(before, edited, before)
+        return three_way_merge(original=before, modified=edited, current=before)
     shown = {key: value for key, value in before.items() if key not in ("apiVersion", "kind")}
-    return three_way(type(edited), shown, to_json(edited), shown)
+    return three_way(type(edited), original=shown, modified=to_json(edited), current=shown)
 
 
 async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject, folder: Path) -> None:
     """Lets the user edit one object in a file in `folder`, until the edit is accepted or cancelled."""
     kind = kind_of(obj)
-    shown = manifest(obj, managed_fields=session.options.show_managed_fields)
+    shown: dict[str, Any] = manifest(obj, managed_fields=session.options.show_managed_fields)
     # `file_name_for` escapes the characters and names that Windows reserves.
     path = folder / file_name_for(f"{kind.plural}-{obj.metadata.name[:60]}.yaml")
     original = body = yaml_text(shown)
@@ -209,9 +210,9 @@ async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject,
             session.warn(f'A copy of your changes has been stored to "{_save_copy(path)}"')
             raise
         except ApiError as error:
-            # `edited.node` is the parsed YAML, with its line numbers.
+            # If the parser has kept the YAML syntax tree (`edited.node`), each field that the server has
+            # rejected (`violations`) is reported with its line number in the file.
             has_line_numbers = isinstance(error, Invalid) and error.violations and edited.node is not None
-            # The server's validation errors get the line numbers of their fields, if those are known.
             errors_found = (
                 manifest_errors.violation_lines(edited, error.violations)
                 if has_line_numbers
@@ -252,6 +253,7 @@ COMMANDS = (
         "edit",
         "Edit a resource in $EDITOR. $ORCHESTRA_EDITOR, $KUBE_EDITOR and $VISUAL take precedence over it.",
         "(TYPE NAME | TYPE/NAME | -f FILE) [options]",
+        # MANAGED_FIELDS is the flag --show-managed-fields.
         (FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR),
         """
         orchestra edit deploy/web

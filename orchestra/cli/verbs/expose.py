@@ -1,8 +1,11 @@
 """Implements `orchestra expose`, which creates a Service for a workload, a pod or another Service.
 
 It works like `kubectl expose`. With --host, which kubectl lacks, it also creates an Ingress with a TLS
-certificate: `expose_host.py` does that. `ChangePrinter` prints the results, and knows the --dry-run mode:
-`is_client_dry_run` or `is_server_dry_run`.
+certificate: `expose_host.py` does that.
+
+A `Session` is one run of the command: the flags' values (`options`), the names of the flags that the user has
+typed (`given_flags`), and the API client. A `ChangePrinter` prints the results, and tells whether --dry-run
+is `client` or `server`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -121,7 +124,7 @@ def _service_from_flags(
         protocol=options.protocol,
         target=options.target_port,
     )
-    service.metadata.labels.update(parse_key_values(options.labels, "label"))
+    service.metadata.labels.update(parse_key_values(options.labels, what="label"))
     for field, value in (
         ("type", options.type),
         ("clusterIP", options.cluster_ip),
@@ -149,7 +152,7 @@ async def _expose(session: Session) -> int:
     options = session.options
     changes = ChangePrinter(session)
     # For expose, --selector is the service's selector and does not choose the objects.
-    selector = parse_key_values(options.selector, "selector")
+    selector = parse_key_values(options.selector, what="selector")
     options.selector = ""
     if "host" in session.given_flags:
         return await _expose_with_host(session, changes, selector)
@@ -170,7 +173,7 @@ async def _expose_with_host(session: Session, changes: ChangePrinter, selector: 
     from orchestra.cli.verbs.expose_host import expose_host, parse_hosts_and_paths
 
     options = session.options
-    wanted = parse_hosts_and_paths(options.host or [""], options.path, options.certificate)
+    hosts_and_paths = parse_hosts_and_paths(options.host or [""], options.path, issuer=options.certificate)
     if len(options.port) > 1 or options.protocol not in ("", "TCP"):
         raise UsageError("--host goes with one TCP port")
     obj, *others = await _find_objects(session)
@@ -181,9 +184,8 @@ async def _expose_with_host(session: Session, changes: ChangePrinter, selector: 
         selector = selector or dict(obj.spec.selector.matchLabels)
     elif kind_of(obj) not in (DEPLOYMENT, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE):
         raise OrchestraError(f"cannot expose a {qualified_kind(kind_of(obj))}")
-    return await expose_host(
-        session, changes, obj, wanted, partial(_service_from_flags, session, obj, selector)
-    )
+    build_service_for_port = partial(_service_from_flags, session, obj, selector)
+    return await expose_host(session, changes, obj, hosts_and_paths, build_service_for_port)
 
 
 COMMANDS = (
@@ -197,20 +199,20 @@ COMMANDS = (
             DRY_RUN,
             FIELD_MANAGER,
             FILENAME,
-            MANAGED_FIELDS,
+            MANAGED_FIELDS,  # --show-managed-fields
             OUTPUT,
             *OVERRIDE_FLAGS,
             RECURSIVE,
             Flag(
                 "certificate",
-                "The issuer of the certificate for --host (default: the cluster's own CA for private names, "
-                "and ACME for all others).",
+                "The issuer of the certificate for --host (default: the cluster's own CA for private names "
+                "such as web.localhost, and ACME for all others).",
                 choices=("acme", "auto", "cluster"),
             ),
             Flag("cluster-ip", "The cluster IP (default: a free one); None makes a headless service."),
             Flag("external-ip", "An additional address of the service.", type="list"),
             Flag("host", "A host name or a URL at which to serve the service with HTTPS.", type="list"),
-            Flag("labels", "Additional labels of the service (k=v,k=v).", "l"),
+            Flag("labels", "Additional labels of the service (k=v,k=v).", short="l"),
             Flag(
                 "load-balancer-ip", "The address to request from the cluster's pool, for type LoadBalancer."
             ),
@@ -221,7 +223,9 @@ COMMANDS = (
             Flag("selector", "The pods' labels (k=v,k=v; default: those that the object selects)."),
             Flag("session-affinity", "The service's session affinity: None or ClientIP."),
             Flag("target-port", "The pods' port, a number or a name (default: the service's port)."),
-            Flag("timeout", "How long to wait for an answer at --host.", type="duration", default=15.0),
+            Flag(
+                "timeout", "With --host: how long to wait for it to respond.", type="duration", default=15.0
+            ),
             Flag("type", "The service's type: ClusterIP, NodePort or LoadBalancer."),
         ),
         """

@@ -13,9 +13,9 @@ def version_findings(
 ) -> Iterator[Finding]:
     """Yields a finding if the masters, the nodes and this command do not all have the same version.
 
-    A `Finding` is a problem and its remedy, for the report of `orchestra doctor`. It `is_fatal` if the
-    problem keeps the cluster from working. `cli_version` is this command's version, and `masters` maps the
-    name of each master (control plane server) to its version.
+    A `Finding` is a problem and its remedy, for the report of `orchestra doctor`. Its flag `is_fatal` marks a
+    problem that keeps the cluster from working. `cli_version` is this command's version, and `masters` maps
+    the name of each master (control plane server) to its version.
     """
     # The masters and nodes that run each version, by that version.
     by_version = defaultdict(list)

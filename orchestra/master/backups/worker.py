@@ -1,6 +1,7 @@
-"""The child process that finishes a scheduled backup. `job.py` starts it.
+"""The child process that finishes a scheduled backup of the cluster.
 
-It stores the backup file at its destination, reads it back, restores it as a test, and deletes old backups.
+A master (a control plane server) writes the backup to a local file, and starts this process from `job.py`.
+The process stores the file at its destination, reads it back, restores it as a test, and deletes old backups.
 """
 
 import asyncio
@@ -25,17 +26,18 @@ from orchestra.store.replication.backups.backup import check_backup
 async def run_job(job: BackupJob) -> BackupOutcome:
     """Stores a backup, reads it back, restores it as a test, and only then deletes old backups.
 
-    The outcome has the stored backup and, if older backups were not deleted, the reason: the new one has a
-    defect, or the deletion failed. `left_out` tells the user which data the master is configured not to back
-    up, as in "2 volumes (--backup-volumes)".
+    The outcome's `warning` says why old backups were not deleted: the new one has a defect, or the deletion
+    failed. Its `left_out` names the data that is not backed up, and the master's flag that would include it,
+    as in "2 volumes (--backup-volumes)".
 
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """
     async with open_destination(job.location, create=True) as destination:
-        stored = plan.backups_among(await destination.sizes())
+        sizes_by_file_name = await destination.sizes()
+        stored = plan.backups_among(sizes_by_file_name)
         # `job.backup` describes the new backup in `job.file`, and `job.due` is the Unix time for which it is
         # scheduled. An interrupted attempt may already have stored a backup for that time.
-        backup = plan.stored_for(job.due, job.backup, stored)
+        backup = plan.stored_for(due=job.due, new=job.backup, stored=stored)
         if backup is None:
             backup = job.backup
             await destination.put(backup.name, job.file)
@@ -44,20 +46,21 @@ async def run_job(job: BackupJob) -> BackupOutcome:
     # fails.
     if undecryptable := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
         return BackupOutcome(
-            backup, f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
+            backup, warning=f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
         )
     contents = contents_of(job.file)
     # `problems` has a message for each image or volume that belongs in the backup, but could not be read.
     if problems := contents.problems:
         # Delete nothing: an older backup may be the last that has the missing image or volume.
-        return BackupOutcome(backup, f"this one lacks {'; '.join(problems[:5])}")
+        return BackupOutcome(backup, warning=f"this one lacks {'; '.join(problems[:5])}")
     try:
         async with open_destination(job.location) as destination:
             # `job.keep` is the number of backups to keep.
             for old in plan.expired(backup, stored, job.keep):
                 await destination.delete(old.name)
     except OrchestraError as error:
-        return BackupOutcome(backup, str(error))
+        return BackupOutcome(backup, warning=str(error))
+    # "Pushed images" are the container images that users have uploaded to the masters' built-in registry.
     counts = {
         "pushed images (--backup-images)": contents.images,
         "volumes (--backup-volumes)": contents.volumes,
@@ -71,17 +74,17 @@ async def _read_back(destination: BackupDestination, name: str, file: Path) -> N
     """Downloads a stored backup to `file`, and verifies its checksums. Raises: OrchestraError."""
     await destination.get(name, file)
     try:
-        # The "annex" is the archive of images and volumes at the end of the file. WrongIdentity means that
-        # the file seems to be of another cluster, Raft member or format version.
         check_backup(file)
     except (AnnexDamaged, Damaged, WrongIdentity) as error:
-        # A damaged file would count among the backups that are kept, and a restore would pick it.
+        # AnnexDamaged is about the archive of images and volumes at the end of the file. WrongIdentity is
+        # raised for an unexpected format version, cluster id or Raft member id.
+        # If the file stayed, it would count among the backups that are kept, and a restore would pick it.
         await destination.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
 
 
 def _exit_with_master() -> None:
-    """Exits the process when stdin closes, which means that the master has died or given up."""
+    """Exits the process when stdin closes, which means that the master has died or cancelled the job."""
     os.read(0, 1)
     os._exit(1)
 

@@ -32,7 +32,7 @@ _ACCESS_CONTROL_NAMES: Final = re.compile(
 )
 # With one of these values, an access control annotation restricts nothing.
 _DISABLED_VALUES: Final = frozenset(("", "false", "off", "none"))
-# These annotations adjust limits and buffers of nginx that our proxy does not have. They cause no warning.
+# These annotations adjust limits and buffers that Orchestra's HAProxy does not have. They cause no warning.
 _IRRELEVANT_NAMES: Final = re.compile(
     r"proxy-(body-size|(request-)?buffering|buffer-size|buffers-number|max-temp-file-size|http-version"
     r"|connect-timeout)|client-body-buffer-size"
@@ -73,12 +73,16 @@ class IngressSettings:
     timeout_seconds: int = 0
     redirect: RedirectUrl | None = None
     redirect_code: int = 0
+    # The path to which requests for "/" are redirected.
     app_root: str = ""
+    # Whether www.HOST redirects to HOST, or the reverse if the Ingress's host begins with "www.".
     from_to_www: bool = False
+    # The values of the headers Host and X-Forwarded-Prefix in requests to the backend.
     upstream_host: str = ""
     forwarded_prefix: str = ""
-    # A canary Ingress asks for a share of a main Ingress's requests, which Orchestra does not support. Other
-    # refused Ingresses answer with 503, but a canary gets no routes, so that the main Ingress keeps working.
+    # In ingress-nginx, a canary Ingress gets a share of another Ingress's requests. Orchestra refuses it. The
+    # paths of a refused Ingress normally respond with 503, but a canary's rules are dropped altogether, since
+    # they would replace those of the other Ingress.
     is_canary: bool = False
     # Messages for the user, each a sentence without a full stop. With any refusal, the Ingress is not served.
     refusals: list[str] = field(default_factory=list)
@@ -98,8 +102,8 @@ def parse_ingress_settings(annotations: Mapping[str, str]) -> IngressSettings:
             continue
         value = annotations[key].strip()
         is_nginx = domain in (_NGINX_PREFIX, _LEGACY_PREFIX)
-        # Names such as "server-snippets" (plural) can restrict access only with the prefix nginx.org.
-        # ingress-nginx ignores them, so a chart that sets one with another prefix is not refused.
+        # Snippets are raw nginx configuration, which may restrict access. _ACCESS_CONTROL_NAMES matches the
+        # singular, "server-snippet". The plural, "server-snippets", has an effect only under nginx.org.
         if _ACCESS_CONTROL_NAMES.search(name) or (domain == "nginx.org" and name.endswith("snippets")):
             if _restricts_access(name, value):
                 unenforceable.append(key)
@@ -183,10 +187,11 @@ def _set_timeout(settings: IngressSettings, value: str) -> None:
 
 def _parse_url(value: str) -> RedirectUrl:
     found = _URL.fullmatch(value)
-    # `dns_subdomain` returns the errors of a name.
+    # `dns_subdomain` returns error messages, so its result is empty for a valid host name.
     if found is None or names.dns_subdomain(found[2]) or int(found[3] or 0) >= 1 << 16:
         raise ValueError("an http or https URL without a query, in which only $request_uri is a variable")
-    return RedirectUrl(found[1], found[2], int(found[3] or 0), "" if found[4] else found[5] or "/")
+    scheme, host, port, request_uri, path = found.groups()
+    return RedirectUrl(scheme, host, int(port or 0), "" if request_uri else path or "/")
 
 
 def _set_permanent_redirect(settings: IngressSettings, value: str) -> None:

@@ -139,6 +139,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
     The PEM parser is imported inside the methods, so that printing a table does not load it.
     """
 
+    # Any name is allowed that is valid as one segment of a URL path.
     name_syntax = "path_segment"
     has_generation = False
     subresources = SUBRESOURCES
@@ -146,7 +147,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
     docs = DOCS
 
     def prepare_create(self, obj: Request, now_ns: int) -> None:
-        # Admission fills in the requester from the authenticated identity, not from what the client sent.
+        # Drop what the client claims. An admission plugin later sets these fields to the authenticated user.
         for field in ("username", "uid", "groups"):
             obj.spec.ClearField(field)
 
@@ -189,9 +190,8 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
                 parse_certificate_request(spec.request)
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
-        # `names.signer_name` checks the syntax of the name.
         errors.check_required(
-            "spec.signerName", spec.signerName, names.signer_name, f"such as {CLIENT_SIGNER}"
+            "spec.signerName", spec.signerName, check=names.signer_name, detail=f"such as {CLIENT_SIGNER}"
         )
         if spec.HasField("expirationSeconds"):
             errors.at_least("spec.expirationSeconds", spec.expirationSeconds, _EXPIRATION_SECONDS_MIN)
@@ -208,8 +208,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
 
         _validate_conditions(errors, new, old)
         # Compare only the types. `prepare_status_update` has already restored the content of these
-        # conditions, but their timestamps may differ: release 0.5.0 stored conditions without timestamps, and
-        # an update adds them.
+        # conditions, but `set_subresource_timestamps` may since have added timestamps that they lacked.
         if [each.type for each in decisions_of(new)] != [each.type for each in decisions_of(old)]:
             errors.forbidden("status.conditions", "only the subresource approval writes Approved and Denied")
         pem = new.status.certificate
@@ -242,6 +241,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         try:
             subject = parse_certificate_request(obj.spec.request)
         except ValueError as problem:
+            # The error's text continues a sentence about the request.
             out.field("Subject", f"<the request {problem}>")
             return
         out.line("Subject:")

@@ -16,7 +16,7 @@ from orchestra.pb import rbac
 
 RULE_COLUMNS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `explain` and OpenAPI, by protobuf message and field. The key "" describes the message itself.
 DOCS = {
     "Role": {
         "": "A set of permissions in one namespace. A RoleBinding grants them.",

@@ -1,5 +1,7 @@
 """Wraps the key-value store for the code that stores API objects, with deadlines, API errors and fencing.
 
+The store has etcd's data model: revisions, ranges, transactions and leases (which are no Lease objects).
+
 A guard is a comparison that `GuardedStore` adds to every write. The controllers run on one elected master
 (control plane server), the leader. They write with guards that hold only while their master is the leader, so
 that the late writes of a deposed leader fail.
@@ -48,8 +50,8 @@ def _expired(error: Compacted) -> ApiError:
     )
 
 
-# How each error of the key-value store becomes an API error. The first matching class applies. An error with
-# `not_done` guarantees that nothing was written, so that the request is safe to retry.
+# How each error of the key-value store becomes an API error. The first matching class applies. An API error's
+# flag `not_done` guarantees that nothing was written, so that the request is safe to retry.
 _CONVERSIONS: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     Compacted: _expired,
     FutureRevision: lambda error: BadRequest(f"resource version is in the future: {error}"),
@@ -98,11 +100,12 @@ def as_api_errors() -> _ErrorConverter:
     return _ErrorConverter()
 
 
-# `record` makes a dataclass with slots, which is cheaper to create than a frozen one.
+# `record` is a variant of `@dataclass(slots=True)`.
 @record
 class CommitResult:
     """The result of a guarded transaction."""
 
+    # The store's revision after the transaction.
     revision: int
     succeeded: bool
     # If a comparison failed: the current state of each key of `read_on_failure`, or None for a missing key.
@@ -120,7 +123,8 @@ class GuardedStore:
     ) -> None:
         self.unguarded = store
         self.guards = tuple(guards)
-        # `with self._deadlines.start():` raises TimeoutError if its block takes longer than this.
+        # `with self._deadlines.start():` raises TimeoutError if the block takes longer than
+        # `timeout_seconds`.
         self._deadlines = SharedTimeout(timeout_seconds)
 
     async def range(self, request: Range) -> RangeResult:
@@ -132,8 +136,8 @@ class GuardedStore:
             with as_api_errors(), self._deadlines.start():
                 return await self.unguarded.range(request)
         except Unavailable as error:
-            # Mark the request as safe to retry. An API request does all its reads before its only write, so
-            # it has written nothing when a read fails.
+            # The client can safely retry. The API server reads first, and writes only as the last step of a
+            # request, so nothing has been written when a read fails.
             error.not_done = True
             raise
 
@@ -169,12 +173,12 @@ class GuardedStore:
         failure: list[Op] = [*map(Range, read_on_failure)]
         if self.guards:
             # A nested transaction that only evaluates the guards shows whether they caused the failure.
-            failure.append(Txn(self.guards))
-        request = Txn((*compare, *self.guards), ops, failure)
+            failure.append(Txn(compare=self.guards))
+        request = Txn(compare=(*compare, *self.guards), success=ops, failure=failure)
         with as_api_errors(), self._deadlines.start():
             result = await self.unguarded.txn(request)
         if result.succeeded:
-            return CommitResult(result.revision, True)
+            return CommitResult(result.revision, succeeded=True)
         if self.guards:
             guarded = result.responses[-1]
             if not (isinstance(guarded, TxnResult) and guarded.succeeded):
@@ -184,7 +188,7 @@ class GuardedStore:
             for response in result.responses
             if isinstance(response, RangeResult)
         ]
-        return CommitResult(result.revision, False, current_kvs)
+        return CommitResult(result.revision, succeeded=False, current_kvs=current_kvs)
 
     async def holds(self, compare: Sequence[Compare]) -> bool:
         """Returns whether the comparisons hold now, without writing.
@@ -192,7 +196,7 @@ class GuardedStore:
         Raises: Unavailable, DeadlineExceeded.
         """
         try:
-            return not compare or (await self.commit(compare, ())).succeeded
+            return not compare or (await self.commit(compare, ops=())).succeeded
         except Unavailable as error:
             error.not_done = True
             raise

@@ -23,16 +23,16 @@ class WriteOptions:
     # The field manager. It is empty for Orchestra's own controllers, and always set for an API request.
     manager: str = ""
     # Whether the write is validated exactly as Kubernetes would. That is so for all REST requests, and for
-    # gRPC requests about custom objects. In other gRPC requests and in the controllers' writes, an object
-    # that Orchestra 0.4.0 accepted and Kubernetes refuses is stored with a warning.
+    # gRPC requests about custom objects. Other gRPC requests and the controllers' writes stay compatible with
+    # the laxer validation of release 0.4.0: what that release accepted causes a warning instead of an error.
     strict: bool = False
     # How unknown and duplicate fields in a patch are treated: Kubernetes' `fieldValidation`.
     unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"
     # Called with each warning for the client.
     warn: Callable[[str], None] = _discard_warning
     # The API group and version that the request uses, such as autoscaling/v1, or None for the version in
-    # which the kind is stored. A patch or an applied manifest is interpreted in this version. The object that
-    # the write returns still has the protobuf class in which the kind is stored.
+    # which the kind is stored. A patch or an applied manifest is interpreted in this version, but the write
+    # always returns the object in the stored version.
     view: Resource | None = None
     # The query parameters fieldManager and fieldValidation as (name, value), if the request has them.
     # Webhooks get them in the `options` of the AdmissionRequest.
@@ -43,8 +43,9 @@ class WriteOptions:
     # admission treats them as if they existed.
     planned: tuple[Any, ...] = ()
     # For a request from Terraform: the keys of the annotations that Orchestra itself adds to this kind. The
-    # REST API hides them from Terraform, which would plan to remove them, so an update that lacks one keeps
-    # it. An annotation that Terraform or a server-side apply has set is neither hidden nor kept.
+    # REST API omits them from its responses to Terraform, which would treat them as drift. Terraform's
+    # updates therefore lack them, and the write preserves the stored ones. This does not apply to an
+    # annotation that Terraform or a server-side apply has set.
     hidden_annotations: tuple[str, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:

@@ -1,8 +1,8 @@
 """The layout of one node's pod network: its address ranges, and the names of its devices and tables.
 
-`topology.py` builds the `NetworkLayout`. The code that writes devices, routes and nftables rules derives
-everything from it. Several nodes can share one kernel, for example in the local cluster that `orchestra up`
-starts, so each name contains an id of its node.
+In the node agent, `topology.py` builds the `NetworkLayout`. The code that writes devices, routes and nftables
+rules derives everything from it. Several nodes, each with its own agent, can share one kernel, for example in
+the local cluster that `orchestra up` starts. So each name contains an id of its node.
 
 In each IP family, the node's pod CIDR is used as follows:
 
@@ -40,7 +40,7 @@ PODS_MAX: Final = 1021
 class KernelNames:
     """The names of one node's devices and tables, which differ between nodes that share a kernel."""
 
-    # The node's random number, which is stored in the agent's data directory.
+    # A random number that identifies the node. It is stored in the agent's data directory.
     tag: int
 
     @cached_property
@@ -117,8 +117,9 @@ class FamilyRanges:
     def firewall_test_address(self) -> Ip:
         """An unused address, for testing whether the machine's firewall lets pods reach the node's DNS.
 
-        `routing/firewall.py` sends a packet to it from a test pod. The node's nftables rules translate it to
-        the gateway with DNAT. They do the same to real DNS queries, so the firewall treats both alike.
+        Pods' DNS queries reach the gateway address through DNAT, and a firewall may treat translated packets
+        differently from others. So the test in `routing/firewall.py` sends its packet to this address, which
+        the node's nftables rules also translate to the gateway address.
         """
         return self.node_cidr[0]
 
@@ -154,11 +155,11 @@ class NetworkLayout:
 
     @property
     def loopback_nodes(self) -> IpNetwork | None:
-        """The /24 with the addresses of all nodes of a cluster from `orchestra up`, or None for other nodes.
+        """The /24 with the addresses of all nodes of a local cluster, or None if this node is not in one.
 
-        Those nodes run on one machine, and each has its own loopback address. Pods can reach these addresses.
+        `orchestra up` runs all nodes on one machine, and gives each its own loopback address in that /24.
         """
-        # Addresses in 127.0.0.0/24 belong to the machine, not to `orchestra up`.
+        # `orchestra up` never uses 127.0.0.0/24, which has the machine's ordinary loopback address.
         if self.address.version == 6 or not self.address.is_loopback or self.address.packed[1:3] == b"\0\0":
             return None
         return ip_network((self.address.packed, 24), strict=False)
@@ -167,8 +168,9 @@ class NetworkLayout:
     def loopback_ranges(self) -> list[IpNetwork]:
         """The loopback ranges that pods route to their node, instead of to their own loopback device.
 
-        They are `loopback_nodes` and LOCAL_API_HOST (127.77.255.1). An API server on 127.0.0.1 listens on
-        that address too, because in a pod 127.0.0.1 is the pod itself.
+        They are `loopback_nodes` and LOCAL_API_HOST (127.77.255.1). Pods use the latter to reach an API
+        server that is bound to the machine's 127.0.0.1, since in a pod 127.0.0.1 is the pod itself. Such a
+        server listens on both addresses.
         """
         if self.address.version == 6 or not self.address.is_loopback:
             return []
@@ -192,15 +194,16 @@ def _pool_networks(pool: str) -> list[IpNetwork]:
 
 def gateway_of(node_cidr: IpNetwork) -> Ip:
     """Returns the gateway address of the node that has this pod CIDR."""
-    # `node_cidr[1]` would cache the broadcast address in the network object, which costs memory with
-    # thousands of nodes.
+    # `node_cidr[1]` is the same address, but indexing makes `ipaddress` cache a further address object in the
+    # network. With thousands of nodes, that costs memory.
     return node_cidr.network_address + 1
 
 
 def vni_of(primary_cidr: IpNetwork) -> int:
     """Returns the VXLAN network identifier (VNI) of the node whose first pod CIDR is `primary_cidr`.
 
-    Each node receives at its own VNI, because two VXLAN devices on one machine cannot share a VNI.
+    A packet for a node carries that node's VNI. The cluster cannot use a single VNI, because nodes may share
+    a machine, and two VXLAN devices on one machine cannot have the same VNI.
     """
     return zlib.crc32(primary_cidr.network_address.packed) & 0xFFFFFF
 

@@ -32,8 +32,8 @@ from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, f
 
 log = get_logger("agent.network")
 
-# A sync yields to the event loop after computing this many owners. A rootless agent also limits each
-# transaction to this many.
+# A sync yields to the event loop after computing the rules of this many owners. An agent that does not run as
+# root also limits each transaction to this many owners.
 _OWNERS_PER_BATCH: Final = 100
 # The first and the longest delay before a failed sync is retried.
 _RETRY_MIN_MS: Final = 200
@@ -82,7 +82,7 @@ class KernelServices:
         # Called when another program may have changed any nftables rules. `routing/firewall.py` then checks
         # again whether the machine's firewall lets the pods' packets pass.
         self.on_foreign_change: Callable[[], None] = lambda: None
-        # None until the first Service that scales to zero appears.
+        # Holds the packets to Services that are scaled to zero. None until a Service can scale to zero.
         self.holder: ScaleToZeroHooks | None = None
 
         # The inputs of the rules, apart from the catalog. The layout is None without a pod network.
@@ -90,7 +90,7 @@ class KernelServices:
         self._extra_frontends: dict[FrontendOwner, FrontendProvider] = {}
         # The addresses of all nodes. Only these may send packets into the pod network's VXLAN tunnel.
         self._node_addresses: Collection[Ip] = ()
-        # The names of the nodes that do not answer this agent's network checks.
+        # The names of the nodes that this agent has failed to reach over the network.
         self.unreachable_nodes: Collection[str] = frozenset()
 
         # The model of what the tables contain. None if that is unknown: before the first sync, after a change
@@ -173,8 +173,8 @@ class KernelServices:
     async def sync(self) -> None:
         """Writes all pending changes to the kernel. A failure sets `error`, and `run` retries.
 
-        A sync that has begun is completed even if the caller is cancelled. It has taken the dirty owners and
-        updated the model, so no later sync would make up for the part that is missing.
+        A sync that has begun is completed even if the caller is cancelled. It has already emptied `_dirty`
+        and recorded the changes in `_rules`, so no later sync would write them to the kernel.
         """
         async with self._lock:
             if self._layout is not None:
@@ -199,11 +199,13 @@ class KernelServices:
             if not (error := await self._commit(self._rules)):
                 return ""
             log.warning("cannot change the node's nftables rules: writing all of them again", why=error)
-        # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT. It leaves out the timeout
-        # policy that makes a flow expire quickly if the endpoint does not answer its TCP SYN.
+        # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT. It leaves out the `ct
+        # timeout` object, which makes a flow expire quickly if the endpoint does not answer its TCP SYN.
         for with_timeouts in (True, False):
-            # Each rewrite creates a chain with a new random name, the "epoch", to detect a later flush.
-            self._rules = Ruleset(layout, f"epoch_{os.urandom(6).hex()}", with_timeouts=with_timeouts)
+            # `epoch` is the name of a marker chain. It is random, so if that chain still has its rule later,
+            # the tables are still the ones written here.
+            epoch = f"epoch_{os.urandom(6).hex()}"
+            self._rules = Ruleset(layout, epoch, with_timeouts=with_timeouts)
             self._was_modified_externally = False
             self._dirty = {*self._catalog.service_keys(), *self._extra_frontends}
             if not (error := await self._commit(self._rules)):
@@ -217,8 +219,7 @@ class KernelServices:
         owners, self._dirty = list(self._dirty), set()
         # Without root, nft cannot enlarge its socket's buffer, which has to hold a whole transaction.
         batch_size = _OWNERS_PER_BATCH if netns.pod_network.is_rootless else len(owners) + 1
-        # There is always one batch, because the rules that belong to no owner, or the node addresses, may
-        # have to be written.
+        # Commit once even without dirty owners: new tables or changed node addresses may have to be written.
         for first in range(0, max(len(owners), 1), batch_size):
             if error := await self._commit_batch(rules, owners[first : first + batch_size]):
                 return error
@@ -236,6 +237,7 @@ class KernelServices:
             if transaction.commands:
                 with self._own_transaction():
                     await in_thread(nftables.commit, transaction.commands)
+                # The first Service that scales to zero adds the chains that send its packets to the queue.
                 if transaction.adds_holding_chains and self.holder is not None:
                     with self._own_transaction():
                         await self.holder.attach(rules)
@@ -264,8 +266,8 @@ class KernelServices:
     async def delete_stale_dns_flows(self) -> None:
         """Deletes stale flows shortly after the DNS server's frontends have changed. Runs until cancelled.
 
-        Every start of an agent sets these frontends, and a dump of the connection tracking table takes about
-        10 ms even if it is empty. The delay keeps that time out of the node's start-up.
+        Deleting them requires a dump of the connection tracking table, which takes about 10 ms even if it is
+        empty. The agent sets these frontends while it starts, and the delay keeps the start fast.
         """
         while True:
             await self._dns_changed.wait()
@@ -300,17 +302,18 @@ class KernelServices:
                 self._senders.add(netlink.sender_port_id(notification))
             is_external = not self._is_committing or len(self._senders) > 1
             self._was_modified_externally |= is_external
-            # The new rules are in effect already, so release held packets without waiting for nft to exit.
+            # The kernel notifies only after it has applied the transaction. So the packets that wait for
+            # endpoints can be released now, before the `nft` process has exited.
             if self._is_committing and self.holder is not None:
                 self.holder.release()
-        # Report that another program has changed this node's tables (`is_external`), or a table that belongs
-        # to no agent (`is_foreign_change`). Lost notifications count as such a change, except while this
-        # agent commits: its own large transactions overflow the socket's buffer.
+        # This agent's own large transactions overflow the socket's buffer, which says nothing about others.
         is_own_loss = not notification and self._is_committing
-        if is_external or (nftables.is_foreign_change(notification) and not is_own_loss):
+        # `is_foreign_change` is true for a table that no node agent owns, and for lost notifications.
+        may_affect_other_tables = nftables.is_foreign_change(notification) and not is_own_loss
+        if is_external or may_affect_other_tables:
             self.on_foreign_change()
-        # Notifications about other tables do not wake `run`, which would query the kernel. Just after a
-        # transaction, closing the socket of such a query blocks the event loop for some milliseconds.
+        # Wake `run` only if the node's own tables may have changed. It checks them with a netlink query,
+        # which can block the event loop for some milliseconds just after a transaction.
         if is_about_own_table or not notification:
             self._wake.set()
 
@@ -321,8 +324,8 @@ class KernelServices:
         if service is None:
             return {}
         slices = self._catalog.slices(owner)
-        # True while the Services come from this node's disk, and no master has confirmed them. Readiness may
-        # then be out of date, so a port without ready endpoints uses the unready ones.
+        # True while the Services come from this node's disk, and the control plane has not confirmed them.
+        # Readiness may then be out of date, so a port without ready endpoints uses the unready ones.
         offline = self._catalog.offline
         return frontends_of(
             service, slices, layout, offline=offline, unreachable_nodes=self.unreachable_nodes
@@ -367,7 +370,7 @@ class KernelServices:
         if rules is None:
             # The tables from before the agent's restart stay in use until the first sync.
             return not has_tables(layout)
-        # The epoch chain shows a flush even if its notifications were lost. There is a table per IP version.
+        # The marker chain shows a flush even if its notifications were lost. There is a table per IP version.
         return self._was_modified_externally or not all(
             nftables.has_rules(version, layout.names.table, rules.epoch) for version in rules.versions
         )
@@ -378,5 +381,5 @@ def has_tables(layout: NetworkLayout) -> bool:
 
     Raises: OSError.
     """
-    # There is a table for each of the node's IP families, and each has the chain `look_up` (base_rules.py).
+    # There is a table for each of the node's IP families. Each always has a chain named "look_up".
     return all(nftables.has_rules(each.version, layout.names.table, "look_up") for each in layout.families)

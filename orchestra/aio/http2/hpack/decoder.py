@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 Field = tuple[bytes, bytes]
 
 TABLE_BYTES_MAX: Final = 4096
-# What a field counts in addition to the length of its name and value. Source: RFC 7541 §4.1.
+# A field's size is the length of its name and value plus this overhead. Source: RFC 7541 §4.1.
 FIELD_OVERHEAD_BYTES: Final = 32
 # The most blocks in the cache, and the largest decoded size of a block that is cached.
 CACHED_BLOCKS_MAX: Final = 128
@@ -33,7 +33,7 @@ _STATIC_FIELDS: Final = len(STATIC_TABLE)
 class TooManyFields(HpackError):
     """A block has more fields than allowed.
 
-    One byte can encode a field, so decoding all would be too costly.
+    A single byte can encode a field, so without a limit a small block could take long to decode.
     """
 
 
@@ -48,9 +48,10 @@ class HeaderBlock:
         # The decoded size in bytes, including each field's overhead.
         self.size = size
         self.is_too_large = is_too_large
-        # Caches for the higher layers, so that a repeated block is parsed only once: the fields after
-        # validation as an HTTP request, and the object that the gRPC layer has parsed from them.
+        # The decoder's callers fill in these two, so that they parse a repeated block only once.
+        # The HTTP/2 layer's result of validating the fields as a request.
         self.request: RequestFields | None = None
+        # The gRPC layer's result of parsing the fields.
         self.parsed: object = None
 
 
@@ -68,8 +69,8 @@ class HpackDecoder:
         self._table: deque[Field] = deque()
         self._table_bytes = 0
         self._table_bytes_max = TABLE_BYTES_MAX
-        # Decoded blocks by their bytes, for callers to look up before `decode`. Any change of the table
-        # clears it.
+        # Decoded blocks by their bytes. `decode` fills it but never reads it: callers look here first, and
+        # call `decode` only on a miss. Any change of the dynamic table clears it.
         self.cache: dict[bytes, HeaderBlock] = {}
 
     def decode(self, block: bytes) -> HeaderBlock:

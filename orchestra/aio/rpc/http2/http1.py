@@ -39,7 +39,8 @@ _CHUNK_BYTES: Final = 1 << 18
 # How long closing a WebSocket waits for the client's Close frame.
 _CLOSE_SECONDS: Final = 2.0
 _MESSAGE_BYTES_MAX: Final = 4 << 20
-# Kubernetes' limit for a WebSocket message. Its Python client sends a whole file as one message.
+# The limit for a WebSocket that transfers files, as in Kubernetes. Kubernetes' Python client sends a whole
+# file as one message.
 _BULK_BYTES_MAX: Final = 32 << 20
 # A table for `str.translate` that replaces all control characters but the tab by spaces.
 _CONTROL_CHARACTERS_TO_SPACES: Final = dict.fromkeys((*range(9), *range(10, 32), 127), " ")
@@ -88,7 +89,7 @@ class Http1Server:
 
     async def _handle(self, inner: web.BaseRequest) -> web.StreamResponse:
         request = _Request(inner)
-        # The server tracks HTTP requests in progress like gRPC calls. `ended` removes one from `calls` again.
+        # `calls` has the server's gRPC calls and HTTP requests in progress. `ended` removes this one.
         self._server.calls.add(request)
         try:
             reply = await self._handler(request)
@@ -98,7 +99,7 @@ class Http1Server:
             reply = None
         finally:
             self._server.ended(request)
-            # The task's result refers to the request, which would make a cycle.
+            # Break a reference cycle: request -> task -> the response that the task returns -> request.
             request.task = None
         if reply is None:
             # The handler has streamed its response itself, or the request was aborted.
@@ -126,15 +127,15 @@ class _Request(HttpRequest):
         super().__init__(inner.method, target, headers, self._connection.origin)
         self._expects_continue = self.header("expect").lower() == "100-continue"
         self._response: web.StreamResponse | None = None
-        # The task that runs the handler. A stopping server waits briefly for it after calling `fail`.
+        # The task that runs the handler. At shutdown, the server aborts the request and briefly awaits this.
         self.task: asyncio.Task[None] | None = asyncio.current_task()
 
     def finished(self) -> web.StreamResponse:
         """Returns the response object that aiohttp needs after a handler has streamed its response."""
         if self._connection.switched is not None and self._inner.transport is not None:
             self._inner.transport.close()
-        # `_response` is None after `switch`, or an `abort` before the response began. Either way the
-        # connection is closing, so aiohttp will not send this placeholder.
+        # `_response` is None if the connection has switched protocols, or was aborted before the response
+        # began. Either way it is closing, so aiohttp will not send this placeholder.
         return web.Response(status=500) if self._response is None else self._response
 
     def fail(self, code: Code, details: str) -> None:
@@ -166,6 +167,7 @@ class _Request(HttpRequest):
         await self._response.prepare(self._inner)
 
     async def write(self, data: bytes, seconds: float | None = None) -> None:
+        """Sends a chunk, and aborts the connection if the client has not read it within `seconds`."""
         try:
             async with asyncio.timeout(seconds):
                 if self._response is None:
@@ -183,8 +185,9 @@ class _Request(HttpRequest):
             self._inner.transport.abort()
 
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
-        # A bulk socket may carry whole files. It allows larger messages, leaves the client's Close frame
-        # unanswered until `close`, and then gives a slow client minutes (LINGER_SECONDS) to read the rest.
+        # `is_bulk` is for transfers of files. The server may still be sending when the client's Close frame
+        # arrives, so aiohttp must not answer that frame by itself (`autoclose`). When the handler closes the
+        # socket, a slow client gets LINGER_SECONDS (five minutes) to read the rest.
         socket = web.WebSocketResponse(
             protocols=[protocol] if protocol else [],
             compress=False,
@@ -205,6 +208,7 @@ class _Request(HttpRequest):
         return _WebSocket(socket)
 
     async def switch(self, headers: Headers) -> None:
+        """Switches to the protocol of the Upgrade header. `read` and `write` then carry raw bytes."""
         if not self.header("upgrade"):
             raise CannotUpgrade("the request has no header Upgrade")
         transport = self._transport()
@@ -238,6 +242,7 @@ class _WebSocket:
             await self._socket.send_bytes(message)
 
     async def keep_alive(self) -> None:
+        """Sends an unsolicited Pong, which fails if the client has disconnected."""
         await self._socket.pong()
 
     async def close(self) -> None:

@@ -1,18 +1,20 @@
 """Repairs PersistentVolumes from the nodes' records, after the store was restored from an older backup.
 
-Each node keeps on its disk the last state that it has seen of its PersistentVolumes: its *record*. If the
-master sends an older version or lacks the volume, the node's agent reports its record in `VolumeReport.held`.
-`volumes.py` in this package then applies these functions, which do no I/O.
+The store is the control plane's database, like etcd. Orchestra provisions volumes itself, as folders on the
+nodes. Each node keeps on its disk the last PersistentVolume object that it has seen for each of its volumes:
+its *record*. If the control plane sends an older version or lacks the volume, the node agent reports its
+record in `VolumeReport.held`, and in `has_data` whether the volume's data is on its disk. `volumes.py` in
+this package then applies these functions, which do no I/O.
 
-A volume's version, unlike a store revision, can be compared across a restore. It is the tuple of a
+A volume's version, unlike a resourceVersion, can be compared across a restore. It is the tuple of a
 `generation` (how often the data was replaced or moved), a `serial` (which rises with changes such as a new
-snapshot) and the `size`. `advance(volume, beyond=other)` gives a volume a version that is newer than both its
-own and `other`. With `new_data` it also begins a new generation.
+snapshot) and the `size`. `advance(volume, beyond=other)` raises the volume's version above both its present
+one and the version `other`. With `new_data=True` it also increments the generation.
 
-The annotation COPIES lists a volume's copies: its snapshots, and its *replica*, which is the copy on another
-node that can take over, and has the name REPLICA. It also queues *chores* (`Cleanup`), which are tasks for a
-node. A chore's `keep` is an optional `Copy`. If it is set, the node does not delete its outdated data of the
-volume, but renames the folder so that it becomes that snapshot or replica.
+The annotation COPIES lists a volume's snapshots, and its *replica*: a standby copy on another node, which has
+the name REPLICA. It also has a queue of *chores* (`Cleanup`), each a task for one node. A chore either
+deletes folders, or has a `Copy` in its field `keep`. In that case the node renames the folder with its
+outdated data of the volume, which thereby becomes that snapshot or replica.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
 begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
@@ -40,8 +42,9 @@ from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance,
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
 
-# For this long after a restore, a node with a newer record can take its volume back from the node that the
-# store names. After that, a takeover would undo too many writes, so the reporting node's data is set aside.
+# For this long after a restore, a node with a newer record can take its volume back from the node in the
+# stored PersistentVolume. Later, that would undo too much of what pods have written on that other node since
+# the restore, so the reporting node's data is set aside instead.
 TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # The annotations that are copied from a node's record. They describe the volume's copies and its
 # provisioning.
@@ -50,8 +53,8 @@ _RECORD_ANNOTATIONS: Final = (
     REPLICA_STATE,  # The state of the volume's replica.
     VERSION,
     volumes.COPY_NODES,  # The other nodes that have a copy.
-    volumes.HOLD,  # Why no pod may start with the volume now.
-    volumes.PROVIDED,  # The size with which the node has set the volume up.
+    volumes.HOLD,  # If present, no pod may start with the volume. The value is the reason, such as a move.
+    volumes.PROVIDED,  # The volume's size, set once the node has created its folder.
     volumes.QUOTA,  # Whether the file system enforces that size.
 )
 _NOTICE_PREFIX: Final = "The store was older than the disks, as after restoring a backup"
@@ -131,8 +134,8 @@ def adopt_node_record(
     is_same = record.metadata.uid == volume.metadata.uid
     if not stored_node or not recorded_node:
         return False
-    # If a claim got its volume only after the backup was taken, the restored store provisions it again. The
-    # stored volume is then a duplicate, with the same name but another uid, and this node has the original.
+    # If a PersistentVolumeClaim was still unbound in the backup, the provisioner creates its volume again
+    # after the restore. That duplicate has the same name but another uid, and this node has the original.
     is_duplicate = (
         restored_ns is not None
         and not is_same
@@ -169,7 +172,7 @@ def adopt_node_record(
         advance(volume, new_data=True, beyond=old_version)
     details = f"its snapshots, replica and size are now as node {node} knows them"
     if recorded_node != stored_node:
-        # The former node's data is set aside, unless a chore saves it as a snapshot already.
+        # Set the data on `stored_node` aside, unless a queued chore will turn it into a snapshot anyway.
         if not any(
             each.node == stored_node and each.keep and each.keep.name != REPLICA for each in copies.chores
         ):
@@ -191,7 +194,7 @@ def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_
     name = f"{SET_ASIDE}{version.generation}-{version.serial}"
     # A `Copy` has a name, a node, a path within the volume's folder, and the Unix time at which it was made.
     kept = Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name}", now_ns // NS_PER_SECOND)
-    # The text describes the data in the Kubernetes Event about the chore.
-    copies.chores.insert(0, Cleanup(node, "its own data of the volume", keep=kept))
+    # `what` names the data in the Kubernetes Event that reports the chore to the user.
+    copies.chores.insert(0, Cleanup(node, what="its own data of the volume", keep=kept))
     write_copies(volume, copies)
     return name

@@ -1,9 +1,10 @@
 """Tracks the kinds of the available aggregated API servers, and caches the metadata of their objects.
 
-An aggregated server is an extension API server that an APIService registers. Its objects are not in the
-masters' store, so no informer has them. The garbage collector uses this cache to find owners and dependents
-among them, the namespace controller deletes them with their namespace, and autoscalers look up the kinds of
-their targets. The module `availability` checks the servers, and refreshes their kinds with each check.
+An aggregated server is an extension API server that an APIService registers. It stores its objects itself, so
+the informers of the masters (the control plane servers) do not have them. The garbage collector uses this
+cache to find owners and dependents among them, the namespace controller deletes them with their namespace,
+and autoscalers look up the kinds of their targets. The module `availability` checks that each server
+responds, and refreshes its kinds with each check.
 
 A `RemoteKind` is one version of a kind at such a server, and its `discovery_entry` is its APIResource in the
 server's discovery document. A `RemoteObject` has only an object's kind and metadata.
@@ -35,7 +36,7 @@ log = get_logger("controllers.aggregation")
 
 # This annotation of an APIService lists the namespaced resources of its server. It is absent if the server
 # has none, or has never answered a check. The deletion of a namespace waits only for servers that have the
-# annotation. It is stored in the APIService so that this also works after a restart, while a server is down.
+# annotation. Unlike the kinds in memory, it is still known if a master restarts while the server is down.
 NAMESPACED_RESOURCES_ANNOTATION: Final = "orchestra.dev/namespaced-resources"
 # The most kinds of one server that are watched, since each watch takes a connection. Objects of further kinds
 # are not garbage collected, but they are still deleted with their namespace.
@@ -105,7 +106,8 @@ class AggregatedApis:
         if not is_available(api):
             raise Unavailable(why_unavailable(api))
         discovered = self._kinds.get(api.metadata.name)
-        # The remembered kinds are outdated if the APIService now names another Service or other TLS settings.
+        # Each kind records the Service and the TLS settings with which it was discovered (`server`). It is
+        # outdated if the APIService now has others.
         if discovered is not None and all(each.server == aggregated_server(api) for each in discovered):
             return discovered
         return await self.discover(api)
@@ -141,7 +143,7 @@ class AggregatedApis:
         for api in filter(is_available, self._aggregated_api_services()):
             for kind in await self._kinds_of(api):
                 if kind.discovery_entry.supports("watch") and (kind.namespaced or not owner.namespace):
-                    objects, _ = await self.client.list(kind, owner.namespace)
+                    objects, _resource_version = await self.client.list(kind, owner.namespace)
                     for obj in objects:
                         if any(each.uid == owner.uid for each in obj.metadata.ownerReferences):
                             found.setdefault(obj.metadata.uid, obj)
@@ -152,9 +154,9 @@ class AggregatedApis:
     ) -> NamespaceDeletionResult:
         """Deletes all objects of a namespace from aggregated servers.
 
-        With `from_servers_in_namespace`, only the servers whose Service is in that namespace are called. The
-        namespace controller does that before it deletes the namespace's pods, since those servers would then
-        be down. Without the flag, only the other servers are called.
+        An aggregated server may itself run in the namespace, and stops when the namespace's pods are deleted.
+        So the namespace controller calls this with `from_servers_in_namespace` before it deletes the pods.
+        That selects only the servers whose Service is in the namespace. False selects all the others.
         """
         result = NamespaceDeletionResult({}, [], [])
         # The group and the plural of each handled resource, which may be served in several versions.
@@ -186,7 +188,7 @@ class AggregatedApis:
 
     async def _delete_all_of_kind(self, kind: RemoteKind, namespace: str) -> Sequence[RemoteObject]:
         """Deletes a namespace's objects of one kind, and returns the objects that still exist afterwards."""
-        found, _ = await self.client.list(kind, namespace)
+        found, _resource_version = await self.client.list(kind, namespace)
         if all(obj.metadata.HasField("deletionTimestamp") for obj in found):
             return found
         if kind.discovery_entry.supports("deletecollection"):
@@ -197,7 +199,7 @@ class AggregatedApis:
                 # The delete has the object's uid as a precondition. It is no error if the object is gone, or
                 # if a new one has taken its name.
                 await unless_gone(self.client.delete(kind, namespace, obj.metadata.name, delete_options(obj)))
-        remaining, _ = await self.client.list(kind, namespace)
+        remaining, _resource_version = await self.client.list(kind, namespace)
         return remaining
 
     async def run(self) -> None:
@@ -236,8 +238,9 @@ class AggregatedApis:
         try:
             while True:
                 try:
-                    # Orchestra can scale an idle server to zero pods, and back up when a request arrives.
-                    # Requests inside `routine_calls` neither scale it up nor keep it running.
+                    # Unlike Kubernetes, Orchestra can scale an idle workload to zero pods, and back up at the
+                    # next request. `routine_calls` marks these requests as background traffic, which neither
+                    # starts the aggregated server nor keeps it running.
                     with routine_calls():
                         resource_version = await self._relist(kind, cache)
                         while True:

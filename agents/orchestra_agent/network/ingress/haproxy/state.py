@@ -4,14 +4,16 @@ The ingress proxy serves Ingresses and Gateways on a node, and the agent (the no
 configures it. `proxy.py` calls `advance_state` with a plan (the compiled routes, see `plan.py`) to avoid a
 reload, and `fresh_state` if a reload is needed. This module does no I/O.
 
-A plan's "pools" are its backends. A pool's `rules` are the lines of its section without the servers, and its
-`servers` are None if it answers requests by itself. The plan refers to a backend by a "backend key": a digest
-of its rules, its Service port and its protocol, but not of its servers.
+A plan's "pools" are its backends. A pool's `rules` are the lines of its section without the servers. Its
+`servers` are None if HAProxy itself responds, as with a redirect. The plan refers to a backend by a "backend
+key": a digest of its rules, its Service port and its protocol, but not of its servers.
 
 HAProxy routes by look-ups in the file routes.map (see `hosts.py`). The longest key that is a prefix of the
 request's host and path wins. Its value usually names a backend: by backend key in a plan, by section name in
-a state. Or it leads to a second look-up, among the keys that begin with "/w" (a weighted random choice of
-backends) or "/c" (a "chain": a list of rules with conditions, such as on headers).
+a state. Otherwise the value leads to a second look-up in the same file, among the "indirect" entries:
+
+- those whose keys begin with "/w" split the traffic among several backends by weight;
+- those whose keys begin with "/c" choose a backend by further conditions, such as on headers.
 
 A running HAProxy cannot get new backends, so each configuration has spare ones. Once used, a backend serves
 one Service until the next reload. Its servers are disabled and never deleted, because before HAProxy 3.0 a
@@ -36,10 +38,13 @@ _COMMAND_BYTES_MAX: Final = 30_000
 
 def server_options(name: str) -> str:
     """Returns the options that follow a server's arguments. Servers added at run time inherit no defaults."""
-    # Close idle connections early, before applications close them. HELD is a backup server, a socket of the
-    # agent, where requests wait while a Service has no pods. Once a pod runs, the agent forwards everything
-    # on that connection at once. So it must not be reused for a later request that has to wait.
-    return "weight 1 pool-max-conn 0" if name == HELD else "weight 1 pool-max-conn -1 pool-purge-delay 1s"
+    if name == HELD:
+        # This backup server is a socket of the agent, where requests wait while a Service is scaled to zero.
+        # Once a pod runs, the agent stops delaying that connection. So HAProxy must not reuse the connection
+        # for a later request, which may have to wait again.
+        return "weight 1 pool-max-conn 0"
+    # Close idle connections early, before applications close them.
+    return "weight 1 pool-max-conn -1 pool-purge-delay 1s"
 
 
 class BackendSlot(NamedTuple):
@@ -56,7 +61,7 @@ class BackendSlot(NamedTuple):
 
 @dataclass(frozen=True)
 class ProxyState:
-    """The contents of the files and the running HAProxy. It may have more steps and backends than its plan.
+    """What the running HAProxy and its files contain, including parts that the latest plan no longer needs.
 
     It is stored as JSON, and read after a restart or an upgrade of the agent, so the names of the fields must
     not change.
@@ -64,7 +69,8 @@ class ProxyState:
 
     # The settings of each frontend that only a reload can change, such as its port, by the frontend's name.
     frontends: dict[str, Frontend]
-    # The parts of the frontends' configuration that route requests: map look-ups, conditional rules and ACLs.
+    # The pieces of the frontend sections that route requests. Each is a map look-up or a group of conditional
+    # rules. Only a reload can add one.
     steps: set[Step]
     # By backend key.
     slots: dict[str, BackendSlot]
@@ -72,8 +78,8 @@ class ProxyState:
     spares: dict[str, list[str]]
     # The entries of routes.map.
     entries: dict[str, str]
-    # Entries that no other entry refers to any more. They stay for one more change, because a request may be
-    # between two look-ups.
+    # Indirect entries (/w and /c) that no other entry refers to any more. They stay in the map for one more
+    # change, because a request may have done its first look-up before this change, and still need them.
     leftovers: dict[str, str]
     # The lines of each frontend's crt-list.
     crt_lists: dict[str, list[str]]
@@ -125,26 +131,29 @@ class RuntimeChange:
 def fresh_state(plan: ProxyPlan) -> ProxyState:
     """Returns the state for a start or a reload.
 
-    It has as many spare backends as used ones, so reloads become rarer as the routes grow.
+    The more backends the plan has, the more spare ones are added, so that reloads become rarer.
     """
     used = Counter(pool.rules for pool in plan.pools.values() if pool.servers is not None)
-    # A spare can serve only a pool with the same `rules`. Rules that several pools share get one spare per
-    # pool. MIN_SPARE_BACKENDS sets a minimum for common rules (`|` takes the larger count).
+    # A spare can serve only a pool with the same `rules`. So if several pools have the same rules, as many
+    # spares get those rules. MIN_SPARE_BACKENDS maps common rules to a minimum (`|` takes the larger count).
     counts = Counter({rules: count for rules, count in used.items() if count > 1}) | Counter(
         MIN_SPARE_BACKENDS
     )
     return ProxyState(
-        plan.frontends,
-        plan.steps,
-        {key: BackendSlot(key, pool.rules, pool.servers or {}, {}) for key, pool in plan.pools.items()},
-        {
-            rules: [f"b{kind}.{number}" for number in range(count)]
-            for kind, (rules, count) in enumerate(counts.items())
+        frontends=plan.frontends,
+        steps=plan.steps,
+        slots={
+            key: BackendSlot(key, pool.rules, enabled=pool.servers or {}, disabled={})
+            for key, pool in plan.pools.items()
         },
-        plan.entries,
-        {},
-        plan.crt_lists,
-        {file: pem.digest for file, pem in plan.pems.items()},
+        spares={
+            rules: [f"b{rules_index}.{number}" for number in range(count)]
+            for rules_index, (rules, count) in enumerate(counts.items())
+        },
+        entries=plan.entries,
+        leftovers={},
+        crt_lists=plan.crt_lists,
+        pems={file: pem.digest for file, pem in plan.pems.items()},
     )
 
 
@@ -161,7 +170,7 @@ def advance_state(state: ProxyState, plan: ProxyPlan) -> tuple[ProxyState, Runti
     for key, pool in plan.pools.items():
         slot = slots.get(key)
         if slot is None and spares.get(pool.rules):
-            slot = slots[key] = BackendSlot(spares[pool.rules].pop(), pool.rules, {}, {})
+            slot = slots[key] = BackendSlot(spares[pool.rules].pop(), pool.rules, enabled={}, disabled={})
         if slot is None or slot.rules != pool.rules:
             return None
         if pool.servers is not None and pool.servers != slot.enabled:
@@ -192,16 +201,16 @@ def _change_certificates(state: ProxyState, plan: ProxyPlan, change: RuntimeChan
                 RuntimeCommand(f"set ssl cert {file} <<\n{payload}\n", "Transaction created")
             )
             change.preparing.append(RuntimeCommand(f"commit ssl cert {file}", "Success!"))
-    for front, new in plan.crt_lists.items():
-        if new != state.crt_lists[front]:
-            old = set(state.crt_lists[front])
+    for frontend, new in plan.crt_lists.items():
+        if new != state.crt_lists[frontend]:
+            old = set(state.crt_lists[frontend])
             for line in new:
                 if line not in old:
                     change.preparing.append(
-                        RuntimeCommand(f"add ssl crt-list {front}.list <<\n{line}\n", "Success!")
+                        RuntimeCommand(f"add ssl crt-list {frontend}.list <<\n{line}\n", "Success!")
                     )
             if gone := old.difference(new):
-                change.old_lines[front] = gone
+                change.old_lines[frontend] = gone
     change.old_pems = [file for file in state.pems if file not in plan.pems]
 
 
@@ -233,12 +242,13 @@ def _change_entries(state: ProxyState, entries: Mapping[str, str], change: Runti
     """
     current = state.entries | state.leftovers
     changed = [key for key, value in entries.items() if current.get(key) != value]
-    # Write an entry before those that refer to it: first weighted choices (/w), then chains (/c), then paths.
+    # Write an entry before those that refer to it: first /w, then /c, then the entries for hosts and paths.
     for key in sorted(changed, key=lambda key: (key[:2] != "/w", key[:2] != "/c", -len(key))):
         change.switching.append(_map_command("set" if key in current else "add", key, entries[key]))
     gone = state.entries.keys() - entries.keys()
     if not change and not gone:
         return state.leftovers
+    # Only the keys of indirect entries begin with "/".
     leftovers = {key: current[key] for key in gone if key.startswith("/")}
     for key in sorted(current.keys() - entries.keys() - leftovers.keys(), key=len):
         change.switching.append(_map_command("del", key))

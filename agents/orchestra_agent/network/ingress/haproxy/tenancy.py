@@ -1,10 +1,12 @@
 """Keeps one namespace's wildcard host from taking over the hosts of another namespace's Ingresses.
 
-A `Host` is a host name with its routing rules. Its field `front` names the listening port that it is on. The
-ingress proxy looks for a request's rule, and for its certificate, first in the exact host and then in the
-matching wildcard hosts. All namespaces share the nodes' ports. So without this module, one namespace's
-`*.example.com` would get the requests for another's `shop.example.com` that match no rule there, and could
-supply its certificate. `plan.py` and `certificates.py` call this module, which does no I/O.
+The ingress proxy is the HAProxy on each node that serves the Ingresses of all namespaces, on the same ports.
+A `routes.Host` is a host name with its routing rules, on the listening port that its field `front` names.
+
+The proxy looks for a request's rule, and for its TLS certificate, first in the exact host and then in the
+matching wildcard hosts. So without this module, one namespace's `*.example.com` would get the requests for
+another's `shop.example.com` that match no rule there, and could supply the certificate for that name.
+`plan.py` and `certificates.py` call this module, which does no I/O.
 """
 
 from collections.abc import Iterator, Mapping
@@ -20,8 +22,9 @@ ADMIN_NAMESPACE: Final = "kube-system"
 def matching_wildcards(name: str) -> Iterator[tuple[str, bool]]:
     """Yields each wildcard that matches a name, the most specific first.
 
-    Each comes with a value of `Host.one_label`, which is True if the star matches exactly one DNS label, as
-    in an Ingress. So for `a.b.c` it yields ("*.b.c", True), ("*.b.c", False) and ("*.c", False).
+    Each comes with a value of `Host.one_label`: True if the star matches exactly one DNS label, as in an
+    Ingress, and False if it matches any number of them. So for `a.b.c` it yields ("*.b.c", True),
+    ("*.b.c", False) and ("*.c", False).
     """
     labels = name.split(".")
     for cut in range(1, len(labels)):
@@ -45,7 +48,7 @@ def trusted_namespaces(host: routes.Host) -> set[str] | None:
     namespaces = set()
     for rule in host.rules:
         kind = rule.source.partition("/")[0]
-        if kind.endswith("Route"):
+        if kind.endswith("Route"):  # A kind of the Gateway API, such as HTTPRoute.
             return None
         if kind == "Ingress":
             namespaces.add(_namespace_of(rule))

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 PRIVATE_DIRECTORIES = (("/tmp", 0o1777), ("/run", 0o755))
 # File systems of the kernel, mounted for each container.
 KERNEL_DIRECTORIES = ("/proc", "/sys", "/dev")
-# Files of the pod, mounted in each image.
+# Files that the agent generates for a pod, and that are mounted over those of a container's image.
 ETC_FILES = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
 # The name of the lowest layer of each image, a directory in the agent's data directory.
 MOUNT_POINTS = "mount-points"
@@ -62,8 +62,8 @@ _LAYERS_BYTES_MAX = 64 << 20
 class NodeRootfs(Serializable):
     """What the root file systems of all containers share."""
 
-    # At an upgrade, the spawner passes this object to its new version as JSON (see `state`). For
-    # compatibility with released versions, the class and these attributes have other names in that JSON.
+    # At an upgrade, the spawner passes this object to its new version as JSON (see `state`). That JSON keeps
+    # the names of earlier releases: STATE_NAME for the class, and STATE_FIELDS maps attributes to their keys.
     STATE_NAME = "Ground"
     STATE_FIELDS: ClassVar = {
         "directory": "place", "mount_point": "root", "sysfs": "sys", "pause_program": "pause",
@@ -79,14 +79,14 @@ class NodeRootfs(Serializable):
         # Directories that containers must not see: the data of this agent, and of any masters (control plane
         # servers) on this machine.
         self.hidden = [data]
-        # A tmpfs in the spawner's mount namespace, for the node's layer and the pods' directories.
+        # A tmpfs in the spawner's mount namespace, for the node's layer and, in `pods/`, each pod's files.
         self.directory = f"{data}/spawner"
         # Where each container assembles its root, in its own mount namespace.
         self.mount_point = f"{self.directory}/root"
         # A read-only copy of /sys with masked files, to be bind-mounted.
         self.sysfs = f"{self.directory}/sys"
         # The path of the pause program, which is PID 1 of a container's PID namespace and only waits. It is
-        # "" if there is none for this machine (see `pause`).
+        # "" if Orchestra has no such program for this CPU architecture.
         self.pause_program = ""
         # The paths of _MASKED and of _READ_ONLY that this kernel has.
         self.masked: list[str] = []
@@ -99,7 +99,7 @@ class NodeRootfs(Serializable):
         # Whether the node's layer could be created. Otherwise each container mounts something empty over
         # /tmp, /run, /dev and the directories in `hidden`.
         self.has_node_layer = False
-        # Whether writable layers are in the tmpfs, because the trial overlay on the disk has failed.
+        # Whether writable layers are in the tmpfs, because a test mount with one on the disk has failed.
         self.upper_in_memory = False
         # Whether `directory` is a shared mount: see `share`.
         self.is_shared = False
@@ -107,16 +107,16 @@ class NodeRootfs(Serializable):
         # and `why_no_overlay` has the reason.
         self.overlay_options = ""
         self.why_no_overlay = ""
-        # The same as `overlay_options` and `upper_in_memory`, for an overlay of an image. That may work where
-        # one of `/` does not: if the agent is not root, the kernel refuses `/` as a lower layer.
+        # The same as `overlay_options` and `upper_in_memory`, for an overlay of an image's layers. They are
+        # separate because without root the kernel refuses `/` as a lower layer, but accepts an image.
         self.image_options = ""
         self.image_upper_in_memory = False
-        # The path of a layer with only /proc, /sys and /dev, which is not part of any image. A container that
-        # may see only selected paths of the host gets this almost empty root, with those paths added.
+        # The path of an almost empty layer, with only /proc, /sys and /dev. It takes the place of an image
+        # for a container that runs a program of the host, but may see only selected paths of the host.
         self.image_layer = ""
         # The lowest layer of each image, which supplies the mount points that the image may lack.
         self.mount_points_layer = ""
-        # Paths in /sys that are masked for images, in addition to `masked`.
+        # Paths in /sys that are masked, in addition to `masked`, in containers that run an image.
         self.masked_in_images: list[str] = []
 
     @classmethod
@@ -143,7 +143,13 @@ class NodeRootfs(Serializable):
         )
         os.makedirs(self.directory, mode=0o711, exist_ok=True)
         options = f"mode=0711,size={_LAYERS_BYTES_MAX}"
-        syscalls.mount("orchestra", self.directory, "tmpfs", syscalls.MS_NOSUID, options)
+        syscalls.mount(
+            source="orchestra",
+            target=self.directory,
+            filesystem="tmpfs",
+            flags=syscalls.MS_NOSUID,
+            data=options,
+        )
         os.mkdir(f"{self.directory}/pods")
         os.mkdir(self.mount_point)
         self.masked = [path for path in _MASKED if os.path.exists(path)]
@@ -169,8 +175,8 @@ class NodeRootfs(Serializable):
         It runs at the spawner's start, and again after each upgrade. `image_layer` is created only once.
         """
         try:
-            # The layer belongs on the same disk as the images. Otherwise a container's files and directories
-            # would differ in st_dev, which misleads `du -x` and `tar --one-file-system`.
+            # Put the layer on the same disk as the images. With layers on several file systems, overlayfs
+            # reports different device numbers (st_dev) within one root, so `du -x` would skip some files.
             self.mount_points_layer = _make_mount_points(f"{self.data_directory}/{MOUNT_POINTS}")
         except OSError:
             # The disk is full, so the tmpfs is used. Raising the error would make an upgraded spawner fail,
@@ -214,14 +220,14 @@ class NodeRootfs(Serializable):
             poll.register(self.mountinfo, select.POLLPRI)
             if not poll.poll(0):
                 return
-        own = (
+        excluded = (
             *(path for path, _ in PRIVATE_DIRECTORIES),
             *KERNEL_DIRECTORIES,
             *self.hidden,
-            # The path of the spawner's Python interpreter, which the spawner has made a read-only mount.
+            # The spawner has bind-mounted its Python interpreter read-only. That is no mount of the host.
             own_program.path(),
         )
-        hidden = tuple(f"{path}/" for path in own)
+        hidden = tuple(f"{path}/" for path in excluded)
         # A mount inside a listed one is left out, because each is bind-mounted with all mounts inside it.
         visible = list(self.program_directories)
         for path in sorted(each.point for each in mountinfo.read(self.mountinfo)):
@@ -271,8 +277,8 @@ class NodeRootfs(Serializable):
     def _try_overlay(self, upper: str, lower: list[str]) -> tuple[str, str]:
         """Returns the mount options that work with this writable layer, or else "" and the last error.
 
-        `upper` is a temporary directory for that layer, which `make_upper` creates for each trial mount.
-        With `volatile`, a container's sync of its own layer writes nothing, which spares SD cards.
+        `upper` is a temporary directory for that layer, which `make_upper` creates for each test mount. The
+        option `volatile` makes overlayfs ignore fsync, which reduces the wear on nodes that use an SD card.
         """
         why = ""
         for options in (
