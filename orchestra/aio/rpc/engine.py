@@ -23,8 +23,8 @@ def new_channel(
     target: str, *, keepalive: Keepalive, request_bytes_max: int, tls: Tls | None = None
 ) -> Channel:
     """Returns a channel of the configured engine. Without `tls` it uses plain text. Raises: UsageError."""
-    # `server_name` is a name that the server's certificate must have in place of the dialed host. TLS within
-    # a cluster sets it, and needs certificate checks that grpcio does not offer.
+    # With `server_name`, the server's certificate must be valid for that name instead of the dialed host.
+    # Such connections need certificate checks that grpcio does not offer.
     if _uses_http2() or (tls is not None and tls.server_name):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
@@ -50,9 +50,9 @@ def new_server(
     methods: the gRPC methods, by path.
     calls_max: the limit of concurrent calls on all connections together.
     response_bytes_max: -1 means no limit.
-    needs_origin: the server authenticates callers, so it must know each call's connection (its "origin"), for
-        example to check the client certificate. That forces Orchestra's own engine, because grpcio does not
-        expose connections.
+    needs_origin: whether handlers must know the connection on which each call has arrived, for example to
+        read its client certificate. Servers that authenticate their callers set it. It forces Orchestra's own
+        engine, because grpcio does not expose connections.
     web: the handler for HTTP requests that are not gRPC calls.
     Raises: UsageError.
     """
@@ -66,8 +66,8 @@ def new_server(
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
-            # With this set, a server at its connection limit closes an unauthenticated connection to make
-            # room for a new one.
+            # `is_guarded` means that callers must authenticate. At its connection limit, such a server closes
+            # its oldest unauthenticated connection to make room for a new one.
             is_guarded=needs_origin,
             web=web,
         )

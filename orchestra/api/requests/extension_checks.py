@@ -3,8 +3,8 @@
 `api/grpc/cluster_info.py` runs these checks. They send each admission or conversion webhook a synthetic
 review, over the same path as a real write, and read the conditions of the APIServices. They write nothing.
 
-A `Hook` is one admission webhook of a webhook configuration. A "form" (`Resource`) is a resource in one
-version of one API group.
+A `Hook` is one admission webhook of a webhook configuration. It `fails_open` if its failurePolicy is Ignore.
+A `RemoteError` is a failed call to a webhook, and its `why` is the type of failure, a `FailureCause`.
 """
 
 import asyncio
@@ -40,6 +40,8 @@ _ANSWER_BYTES_MAX: Final = 1 << 20
 _NO_WEBHOOK_STATUSES: Final = (404, 502, 503, 504)
 # How many rules or resources a message lists.
 _LISTED_MAX: Final = 6
+# How many entries of one rule's `resources` are read for a message.
+_RULE_RESOURCES_MAX: Final = 64
 # The UID of the synthetic reviews, and the name of their user and their object.
 _UID: Final = "00000000-0000-4000-8000-000000000000"
 _NAME: Final = "orchestra-doctor"
@@ -58,12 +60,14 @@ class ExtensionChecks:
     async def faults(self) -> list[Fault]:
         """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
         objects = self._objects
-        # All admission webhooks of the current configurations. `memoized` builds the index only once for each
-        # state of the configurations.
-        hooks = (await objects.review_dispatcher.configurations.refresh()).memoized(WebhookIndex).all
-        # For each of the cluster's kinds: its parsed CustomResourceDefinition, or None if it is built in. A
-        # definition's `webhook` is its conversion webhook, and `storage` is its storage version.
-        definitions: list[Any] = [objects.kinds.definition(kind) for kind in objects.kinds.stored()]
+        # The current Mutating- and ValidatingWebhookConfigurations.
+        configurations = await objects.review_dispatcher.configurations.refresh()
+        # `memoized` returns `WebhookIndex(configurations)` from a cache. Its `all` lists every webhook.
+        hooks = configurations.memoized(WebhookIndex).all
+        all_kinds = objects.kinds.stored()
+        # For each kind: its parsed CustomResourceDefinition, or None if it is built in. A definition's
+        # `webhook` is its conversion webhook, and `storage` is its storage version.
+        definitions: list[Any] = [objects.kinds.definition(kind) for kind in all_kinds]
         webhook_faults = await asyncio.gather(
             *(self._check_admission(each) for each in hooks if each.rules),
             *(self._check_conversion(each) for each in definitions if each and each.webhook is not None),
@@ -79,7 +83,8 @@ class ExtensionChecks:
         title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
         error = await self._probe(client, self._synthetic_review(hook), seconds) or self._recent_failure(hook)
-        # Set if the webhook intercepts the creation of its own pods, which can deadlock.
+        # A phrase for the messages. It is set if a failure of the webhook would block the creation of the
+        # pods that serve it, so that it could never recover.
         own_pods = ""
         if await webhook_pods.self_admitted_pods(self._objects, hook) is not None:
             own_pods = "has to admit its own pods"
@@ -98,7 +103,7 @@ class ExtensionChecks:
         problem = f"{title} {_describe_failure(client, error)}. It {effect}: {_describe_writes(hook)}"
         if own_pods:
             problem += f". No new pod of it can start, because it {own_pods}"
-        # `bypass_advice` has the commands that let writes skip the webhook, so that its pods can be created.
+        # `bypass_advice` tells the user how to turn the webhook off, so that its pods can be created again.
         remedy = advice.bypass_advice(hook, error.why) if own_pods else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
@@ -132,8 +137,8 @@ class ExtensionChecks:
                 except RemoteError as error:
                     if error.why is not FailureCause.REFUSED:
                         raise
-                    # REFUSED includes a connection that has ended early: the handler may have crashed on the
-                    # synthetic review. Any response to a GET shows that the server is running.
+                    # The cause is also REFUSED if the server closed the connection without a response, as
+                    # when its handler crashes on the synthetic review. Any response to a GET shows it is up.
                     await send(server, "GET", path, **bounds)
                     return None
             except RemoteError as error:
@@ -144,7 +149,7 @@ class ExtensionChecks:
 
     def _recent_failure(self, hook: Hook) -> RemoteError | None:
         """Returns a recent failure of a real call, if it is of a type that the probe may not reproduce."""
-        # The store records the outcomes of its calls to each webhook.
+        # `records` has the outcomes of this API server's calls to each webhook for real writes.
         record = self._objects.webhooks.calls.records.get(hook.key)
         failure = record.failure if record else None
         if failure is None or failure.why not in (FailureCause.BAD_ANSWER, FailureCause.TIMEOUT):
@@ -158,18 +163,19 @@ class ExtensionChecks:
 
     def _synthetic_review(self, hook: Hook) -> bytes:
         """Returns the AdmissionReview of a dry-run create, for a matching resource or else for a pod."""
-        forms = (
-            form
-            for form in self._objects.kinds.resources()
+        # A `Resource` is a group, version and resource. `matches_form` compares group, version and scope.
+        matching = (
+            each
+            for each in self._objects.kinds.resources()
             if any(
-                rule.matches_form(form) and rule.matches_operation("CREATE", form.plural, subresource="")
+                rule.matches_form(each) and rule.matches_operation("CREATE", each.plural, subresource="")
                 for rule in hook.rules
             )
         )
-        form = next(forms, Resource(POD))
-        metadata = {"name": _NAME, **({"namespace": "default"} if form.namespaced else {})}
-        kind = {"group": form.group, "version": form.version, "kind": form.kind}
-        resource = {"group": form.group, "version": form.version, "resource": form.plural}
+        target = next(matching, Resource(POD))
+        metadata = {"name": _NAME, **({"namespace": "default"} if target.namespaced else {})}
+        kind = {"group": target.group, "version": target.version, "kind": target.kind}
+        resource = {"group": target.group, "version": target.version, "resource": target.plural}
         request = {
             "kind": kind,
             "requestKind": kind,
@@ -180,14 +186,10 @@ class ExtensionChecks:
             "dryRun": True,
             **metadata,
         }
-        obj = {"apiVersion": form.api_version, "kind": form.kind, "metadata": metadata}
+        obj = {"apiVersion": target.api_version, "kind": target.kind, "metadata": metadata}
+        supported_version = reviews.review_version(hook.spec.admissionReviewVersions)
         return reviews.encode_review(
-            reviews.review_version(hook.spec.admissionReviewVersions),
-            _UID,
-            request,
-            json.dumps(obj).encode(),
-            # The review's oldObject.
-            b"null",
+            supported_version, _UID, request, obj=json.dumps(obj).encode(), old=b"null"
         )
 
 
@@ -203,7 +205,7 @@ def _describe_writes(hook: Hook) -> str:
         resources = [
             _describe_resource(group, each)
             for group in rule.rule.apiGroups
-            for each in rule.rule.resources[:64]
+            for each in rule.rule.resources[:_RULE_RESOURCES_MAX]
         ]
         descriptions.append(f"{operations} of {_join_first(resources, ', ')}")
     selectors = {"namespaces": hook.selectors.namespaces, "objects": hook.selectors.objects}

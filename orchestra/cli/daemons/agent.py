@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from orchestra_agent.node.pressure import EvictionSignal
     from orchestra_agent.settings import AgentSettings
 
-# The delay before a container's second restart. It doubles with each further restart.
+# The initial delay of CrashLoopBackOff. It doubles with each further restart.
 _RESTART_FIRST_MS = 10_000
 # The flags that SIGHUP can change. The agent's components read them at each use, or are notified of a change.
 RELOADABLE = (
@@ -54,29 +54,30 @@ def run_agent_command(session: Session) -> int:
         options = sources.read().options
         # -v is the verbosity. A reset logs one level more than a running agent.
         logging.configure(options.v + 1)
-        # The files and processes of a rootless agent belong to its user namespace. So this process enters a
-        # user namespace that owns the files in the data directory. For root, the call does nothing.
+        # A rootless agent's pods create files under subordinate uids, which can be deleted only from within
+        # a user namespace that maps those uids. This enters one, and does nothing for root.
         user_namespace.enter_for(_data_dir(options))
         asyncio.run(reset(_data_dir(options), session.print_line, _node_log_dir(options)))
         return 0
-    # `config.live.value` is the current AgentSettings. Within `config.reloading()`, SIGHUP updates it.
+    # `config.live` holds the current AgentSettings in its `value`. While the block `config.reloading()` runs,
+    # SIGHUP reads the flags again and replaces that value.
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     options = config.options
     if options.token and not is_join_string(options.token):
-        # Only a warning, because version 0.3.0 accepted any text here.
+        # Only a warning: Orchestra 0.3.0 accepted any text here, and its command lines must keep working.
         session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
-    # A master requires no credentials from local processes of its own Unix user. The agent relays other
-    # users' connections (as for port-forward), which must not get that access. So the agent sets its soft
-    # RLIMIT_LOCKS, which Linux ignores, to 0. A master requires credentials from a process with this mark.
-    tag_as_relay(True)
+    # A master on this machine needs no credentials from processes of root or of its own Unix user. The agent
+    # relays other users' connections (as for port-forward), which must not get that access. This call marks
+    # the process, so that a master does require credentials from it.
+    tag_as_relay(is_relay=True)
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
 
-        # A rootless agent needs namespaces of its own.
+        # A rootless agent needs Linux namespaces of its own.
         enter_namespaces(config.live.value)
 
     async def main(stop: asyncio.Event) -> int:
@@ -84,7 +85,7 @@ def run_agent_command(session: Session) -> int:
             await run_agent(config.live.value, stop, config.live)
         return 0
 
-    # SIGINT and SIGTERM set `stop`.
+    # SIGINT and SIGTERM set `stop`. With --with-parent, so does the end of stdin, a pipe from the parent.
     return run_until_stopped(main, with_parent=options.with_parent)
 
 
@@ -97,7 +98,7 @@ def _data_dir(options: Any) -> Path:
 
 
 def _node_log_dir(options: Any) -> Path | None:
-    """Returns the directory for log shippers, or None.
+    """Returns the directory in which log collectors such as Fluent Bit find containers' logs, or None.
 
     Only the agent that is installed as a system service writes to /var/log by default. Other agents may share
     the machine, or run in tests.
@@ -146,7 +147,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         registries=Path(options.registries).absolute(),
         manifest_dir=Path(options.manifest_dir).absolute() if options.manifest_dir else None,
         join=join,
-        # Without a join string, the node requests its certificate from a master on this machine.
+        # This lets a node without a join string get its certificate if all masters are at loopback addresses.
         joins_locally=True,
         reboot_command=_reboot_command(options),
         port_range=_port_range(options.port_range),
@@ -168,8 +169,8 @@ def _reboot_command(options: Any) -> Sequence[str]:
     from orchestra_agent.node.reboots import default_command
 
     text = options.reboot_command
-    # `orchestra up` runs a whole cluster on the user's machine. Its agents, which have --with-parent, must
-    # not reboot that machine.
+    # --with-parent is set for the agents of `orchestra up`, which runs a whole cluster on the user's machine.
+    # They must not reboot that machine.
     if options.with_parent or text == "none":
         return ()
     try:
@@ -193,12 +194,13 @@ def _masters(options: Any, given_flags: set[str], join: JoinString | None) -> Se
         return from_flag
     if join is not None and join.masters:
         return join.masters
-    # The agent reports a damaged file when it starts.
+    # If the saved state is unreadable, fall back to the default of --master.
     with contextlib.suppress(OSError, ValueError):
         state = IdentityFiles(_data_dir(options)).load_state()
-        # `from_flag` is the default of --master here. `joined_by` equals it only if the agent joined at that
-        # address without a join token. Such an agent keeps using the default; others use the saved addresses.
-        if state.masters and state.joined_by != ",".join(from_flag):
+        # `joined_by` is the id of the token with which the node joined or, without a token, the value of
+        # --master at that time. `from_flag` is the flag's default here.
+        joined_at_default_without_token = state.joined_by == ",".join(from_flag)
+        if state.masters and not joined_at_default_without_token:
             return state.masters.split(",")
     return from_flag
 
@@ -224,7 +226,7 @@ def _thresholds(values: list[str]) -> "dict[EvictionSignal, str]":
 
 
 def _check_labels(values: list[str]) -> None:
-    """Validates --labels. A master rejects an invalid label, so reloading one would disconnect the node."""
+    """Validates --labels. A master would disconnect an agent that sent it an invalid label after a SIGHUP."""
     from orchestra.objects.names import label_value, qualified_name, self_assigned_node_label
 
     for key, value in _parse_pairs("--labels", values).items():
@@ -359,7 +361,12 @@ FLAGS = (
         check=_thresholds,
     ),
     Flag("labels", "Labels of the node (k=v,...).", type="list", pair_separator="=", check=_check_labels),
-    Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
+    Flag(
+        "runtime",
+        "How pods are isolated: Linux namespaces, or plain processes (host). auto prefers namespaces.",
+        default="auto",
+        choices=("auto", "host", "namespaces"),
+    ),
     NETWORK,
     IMAGES,
     REGISTRIES,
@@ -369,10 +376,11 @@ FLAGS = (
         check=parse_join_string,
     ),
     Flag("token", "The same as --join."),
-    # Pods that share the node's network get a port from this range for each of their containerPorts.
+    # Unlike in Kubernetes, a pod that shares the node's network can be assigned a free port of the node in
+    # place of each of its containerPorts, so that replicas on one node do not collide.
     Flag(
         "port-range",
-        "The host ports for the declared ports of pods on the node's network (FIRST-LAST).",
+        "The range from which pods that share the node's network are assigned ports (FIRST-LAST).",
         default="10000-19999",
         check=_port_range,
     ),
@@ -392,7 +400,7 @@ FLAGS = (
     METRICS_LISTEN,
     Flag(
         "health-port",
-        # Port 10249 is kube-proxy's status port, on which the agent listens too.
+        # The agent also serves kube-proxy's status port, 10249.
         "The port for load balancers' /healthz, as with kube-proxy. 0 disables it, and also port 10249.",
         type="int",
         default=10256,

@@ -1,8 +1,8 @@
 """Code that builds container images and talks to registries, which several commands share.
 
 These are `orchestra push` (builds and uploads an image), `orchestra up` (runs a local cluster, and can build
-an application for it) and `orchestra image` (lists, pulls and removes images).
+an image from the user's source code) and `orchestra image` (lists, pulls and removes images).
 
-The masters (control plane servers) have a built-in registry, to which `masters_images.py` connects.
-`registry_access.py` pushes images to it, and finds images there and in other registries.
+Orchestra's control plane servers ("masters") have a built-in image registry. `masters_images.py` is the
+client for it. `registry_access.py` pushes images to it, and finds images there and in other registries.
 """

@@ -18,6 +18,7 @@ _PROXY_PATH = re.compile(r"/api/v1/namespaces/([^/?]+)/(pods|services)/([^/?]+)/
 
 async def get_raw(session: Session) -> int:
     """Prints the response body for the path of --raw. Raises OrchestraError for a status of 300 or more."""
+    # The path is the value of --raw, so any positional argument is an error.
     session.reject_arguments()
     if other_flags := set(session.given_flags) - {"raw", *(flag.name for flag in GLOBAL_FLAGS)}:
         raise UsageError(f"--raw and --{min(other_flags)} exclude each other")

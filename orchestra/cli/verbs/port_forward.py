@@ -1,7 +1,7 @@
 """Implements `orchestra port-forward`, which forwards local ports to a pod, like `kubectl port-forward`.
 
-The pods of a Service may be "asleep": scaled to zero for being idle. The command then wakes them, and keeps
-them awake while it runs.
+Unlike Kubernetes, Orchestra can scale the workload of an idle Service to zero replicas, and calls it "asleep"
+then. This command "wakes" such a workload (scales it up), and keeps it awake while the command runs.
 
 A `Session` is one run of the command, with its arguments, its output streams and its API client.
 """
@@ -68,8 +68,9 @@ def parse_ports(word: str, pod: core.Pod, target_object: ApiObject) -> _PortMapp
         default_local_port = str(port.port)
         pod_port = str(intstr.value_of(port.targetPort) or port.port)
     number = next((p.containerPort for p in declared if p.name and p.name == pod_port), 0)
-    # `names.port_name` is a validator: it returns an error message, or None for a valid name.
-    if not number and names.port_name(pod_port) is None:
+    # The validator `names.port_name` returns an error message, or None.
+    is_port_name = names.port_name(pod_port) is None
+    if not number and is_port_name:
         raise UsageError(f'pod {pod.metadata.name} does not have a port named "{pod_port}"')
     number = number or _parse_port(pod_port, word)
     if not colon:
@@ -84,6 +85,7 @@ async def _port_forward(session: Session) -> int:
         raise UsageError("TYPE/NAME and list of ports are required for port-forward")
     target, *words = session.arguments
     async with AsyncExitStack() as stack:
+        # This fetches the object that the argument POD or TYPE/NAME names.
         kind, target_object = await object_named(session, target)
         if kind is SERVICE:
             await _wake_service(session, target_object, stack)
@@ -91,11 +93,15 @@ async def _port_forward(session: Session) -> int:
 
 
 async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitStack) -> None:
-    """Wakes a Service's pods if they are asleep, and keeps them awake until `stack` is closed."""
+    """Wakes a Service's workload if it is asleep, and keeps it awake until `stack` is closed.
+
+    It waits up to HOLD_SECONDS for a pod to become ready. Raises: OrchestraError after that.
+    """
     name = service.metadata.name
     try:
         async with asyncio.timeout(HOLD_SECONDS):
-            # A user who may not list EndpointSlices cannot wake pods, but can still reach running ones.
+            # `keep_awake` lists the Service's EndpointSlices, whose annotation tells whether it can sleep.
+            # If the user lacks permission, go on: forwarding to a pod that is already running may still work.
             with suppress(Forbidden):
                 await keep_awake(session.client, service.metadata.namespace, name, stack)
     except TimeoutError:
@@ -143,8 +149,8 @@ async def _listen(
             why = socket_error_message(error)
             message = f"unable to listen on port {local} of {address}: {why}"
             if error.errno == EADDRINUSE:
-                # Warn, because clients of that address would reach the program that has the port. Other
-                # errors, such as a machine without IPv6, matter only if no address works.
+                # Another program listens there, and would get the connections that are meant for the pod.
+                # Other errors, such as a machine without IPv6, matter only if no address works.
                 session.warn(message)
             first_error = first_error or message
             continue

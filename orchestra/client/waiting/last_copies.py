@@ -1,8 +1,8 @@
 """The final step of `orchestra drain`: waits until the replicas of the node's volumes are up to date.
 
-A replicated volume is a node-local PersistentVolume that is periodically copied to another node. Its "last
-copy" is the one that is made after its pods have stopped. Only with that copy can the volume fail over to the
-other node without losing data.
+Orchestra can replicate a node-local PersistentVolume, by copying it periodically to another node. The
+volume's "last copy" is the one that is made after its pods have stopped. Only with that copy can the volume
+fail over to the other node without losing data.
 """
 
 import asyncio
@@ -29,8 +29,9 @@ async def wait_for_last_copies(
 ) -> None:
     """Returns when no last copy is under way, and warns of each that has failed. Raises: ApiError.
 
-    waiting: is kept filled with an entry {"the last copy of claim NAMESPACE/NAME": "it is under way"} for
-    each unfinished copy, for the caller's message after a timeout.
+    `waiting` is an output parameter, from which the caller builds its error message if it times out. After
+    each poll, it has one entry {"the last copy of claim NAMESPACE/NAME": "it is under way"} per unfinished
+    copy.
     """
     pause, pause_max = _POLL_SECONDS
     reported = set[str]()
@@ -58,13 +59,15 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
     """
     try:
         # These are the replicated volumes that may have data which is missing from their replicas.
-        found = list(filter(lacks_last_copy, (await client.list(PERSISTENT_VOLUME, "")).items))
+        found = list(filter(lacks_last_copy, (await client.list(PERSISTENT_VOLUME)).items))
         if not found:
             return {}
         node_problem = "" if is_ready(await client.get(NODE, "", node)) else "the node is not ready"
     except (Forbidden, NotFound, NotSupported):
-        # Skipping the wait loses no data: a volume that lacks its last copy does not fail over.
+        # The state cannot be read, so do not wait. That is safe, because the control plane itself does not
+        # fail a volume over before it has its last copy.
         return {}
+    # The namespace "" means all namespaces.
     pods = (await client.list(POD, "", fields=f"spec.nodeName={node}")).items
     # A volume is due for its last copy if it is stored on this node, and no unfinished pod there uses it.
     # `claim_of` returns the namespace and the name of its claim.

@@ -1,11 +1,13 @@
-"""Dispatches the messages that agents send to the leading master, each to the component that handles it.
+"""Dispatches the messages that node agents send to the control plane, each to the component that handles it.
 
-The server for the agents (`hub.AgentHub`) runs `Inbox.read` for each *session*, which is an agent's gRPC
-stream. The messages are the alternatives of `AgentMessage` in `agent_v1.proto`. A session's `outbox` queues
-the messages in the other direction. A session is *synced* once its agent has acknowledged the initial
-snapshot of the objects that it needs.
+A node agent is a node's daemon, like the kubelet. It keeps a *session*, a gRPC stream, with the leading
+master (the control plane server that runs the controllers). There, `hub.AgentHub` runs `Inbox.read` for each
+session. The messages are the alternatives of `AgentMessage` in `agent_v1.proto`. A session's `outbox` queues
+the messages to the agent, and closing it ends the session. A session is *synced* once its agent has
+acknowledged the initial snapshot of the objects that it needs.
 
-The *spawner* is the process on a node that starts the containers, and outlives the agent.
+The *spawner* is the process on a node that starts the containers, and outlives the agent. A class named
+`...Feed` sends updates on one topic to the agents, and may also receive their reports on it.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -57,13 +59,14 @@ class Inbox:
     # Tells a crashed agent, whose pods still run, from a lost machine. After a stream has broken, the node is
     # reported as lost only if neither its spawner nor a new agent contacts this master within a short time.
     crash_detector: CrashDetector
-    # Sends the masters' addresses and the heartbeat interval when they change.
+    # Sends the message Welcome, with the masters' addresses and the heartbeat interval, when those change.
     welcomes: WelcomeSender
-    # Renews each agent's lease: a time-limited permission to run StatefulSet pods that have no node-local
-    # data. The agent stops them when the lease expires, so that they can move without running twice.
+    # Renews each node's lease. This is no Lease object, but a time-limited permission to run pods such as
+    # those of StatefulSets. When it expires, the node kills them, so that they can safely be replaced
+    # elsewhere.
     leases: LeaseRenewer
-    # Issues a "receipt" to an agent: a hash of the resource versions of its node's pods. If the hash still
-    # matches when the agent reconnects, the pods and their statuses need not be exchanged again.
+    # Gives an agent a "receipt": a hash of the resource versions of its node's pods. The agent presents it
+    # when it reconnects. If it still matches, the pods and their statuses need not be exchanged again.
     receipts: Receipts
     # Sends each agent the pods and other objects that its node needs.
     feed: ObjectFeed
@@ -93,7 +96,7 @@ class Inbox:
         except BadRequest as error:
             session.outbox.close(error)
         finally:
-            session.outbox.close(None)
+            session.outbox.close(reason=None)
 
     def _received(self, session: AgentSession, message: agent.AgentMessage) -> None:
         node = session.node
@@ -105,8 +108,8 @@ class Inbox:
         elif kind == "status_report":
             session.pod_reports.enqueue(message.status_report.pods)
         elif kind == "applied":
-            # The agent acknowledges the batches of updates up to this sequence number. The result is None if
-            # it has acknowledged them all before.
+            # The agent acknowledges the updates up to this sequence number. The result is the version of the
+            # EndpointSlices that it thus has (see `_applied`), or None if it acknowledges nothing new.
             endpoints_version = session.outbox.acknowledge(message.applied.sequence)
             if endpoints_version is not None:
                 self._applied(session, endpoints_version)
@@ -116,11 +119,11 @@ class Inbox:
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
-                # Whether the spawner will call this master during the restart. If that call does not come,
-                # the whole machine has gone down.
+                # `attended` promises that the spawner will contact this master during the restart, to confirm
+                # that the pods still run. If it then does not, the whole machine has gone down.
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
-            self._leaving(node, message.leaving)
+            self._record_machine_shutdown(node, message.leaving)
         elif kind == "node_report":
             session.queue_node_report(message.node_report)
             if message.node_report.HasField("images"):
@@ -128,7 +131,7 @@ class Inbox:
         elif kind == "volume_report":
             session.queue_volume_report(message.volume_report)
         elif kind == "wake":
-            # Clients are waiting for these Services, which are scaled to zero.
+            # Clients are waiting for these Services, which are scaled to zero. `record_use` scales them up.
             for service in message.wake.services:
                 self.service_use.record_use(service)
         elif kind == "idle_report":
@@ -141,7 +144,7 @@ class Inbox:
         elif kind == "proxy_report":
             self.routes.record_report(node, message.proxy_report)
         elif kind == "event_report":
-            # Finds the pod or proxy at an IP address, for events about traffic that NetworkPolicies denied.
+            # Events about traffic that a NetworkPolicy has denied use this to look up who has an IP address.
             owner_of_address = self.feed.policies.owner_of_address
             node_object = self.nodes.get("", node)
             uid = "" if node_object is None else node_object.metadata.uid
@@ -153,7 +156,7 @@ class Inbox:
 
     def _heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
         session.heartbeat = heartbeat
-        # The heartbeat has the free space of the node's data directory.
+        # This records the free space of the node's data directory, which the heartbeat reports.
         self.resources.record_heartbeat(session, heartbeat)
         # `health/master_reachability.py` asks some agents to test their connections to every master, and
         # waits for the event `has_tried_masters`. A heartbeat with `tried_masters` has the test's result.
@@ -171,14 +174,14 @@ class Inbox:
     def _renew_lease(self, session: AgentSession) -> None:
         """Renews the node's lease if the last heartbeat asks for that, and the session is synced.
 
-        Until the session is synced, the node may still count as lost. The controllers may then be waiting for
-        its lease to expire so that they can replace its pods, and a renewal would let those pods run twice.
+        Before that, the controllers may still consider the node down, and be waiting for its lease to expire.
+        If it were renewed, the node would keep running the pods that they then replace on other nodes.
         """
         # `asked_ns` is when the agent sent the request, by its own clock, or 0 if it asks for no renewal.
         if session.synced and session.heartbeat is not None and session.heartbeat.asked_ns:
             self.leases.renew(session.outbox, session.heartbeat.asked_ns)
 
-    def _leaving(self, node: str, leaving: agent.Leaving) -> None:
+    def _record_machine_shutdown(self, node: str, leaving: agent.Leaving) -> None:
         """Records that a node's machine is shutting down, with the deadlines for its pods to stop."""
         seconds = clamp_wait_seconds(leaving.seconds)
         # The last part of that time is reserved for the critical pods, which stop last.
@@ -207,7 +210,7 @@ class Inbox:
             # From now on, the pod statuses that the agent reports are stored.
             session.pod_reports.begin()
             self._renew_lease(session)
-        # The terminating pods whose removal from the EndpointSlices all agents have now applied.
+        # This records the agent's version, and returns the terminating pods to which no node routes any more.
         drained_pods = self.drain_notifier.drains.applied(session.node, endpoints_version)
         self.drain_notifier.notify(drained_pods)
 

@@ -1,6 +1,7 @@
 """References to objects in the Insight service's answers, and the application to which an object belongs.
 
-Insight is the gRPC service that diagnoses the cluster's health, for the dashboard and for `orchestra why`.
+Insight is the gRPC service that diagnoses the cluster's health. Its clients are the web dashboard and the
+troubleshooting command `orchestra why`.
 
 The dashboard groups pods into "applications". An application is a top-level workload (a Deployment rather
 than its ReplicaSet, a CronJob rather than its Job), any other object that is a pod's controlling owner, or a
@@ -53,7 +54,7 @@ class ObjectName(NamedTuple):
 
     @property
     def key(self) -> str:
-        """A string that identifies the object's card (its summary) in the dashboard."""
+        """A unique string by which the dashboard identifies the object."""
         return f"{self.kind}.{self.group}/{self.namespace}/{self.name}"
 
     @property
@@ -73,7 +74,7 @@ def controller_of(obj: ApiObject) -> ObjectName | None:
 
 
 def application_of(name: ObjectName, find: FindObject) -> ObjectName:
-    """Returns the Deployment of a ReplicaSet and the CronJob of a Job. Any other object stands for itself."""
+    """Returns the Deployment of a ReplicaSet or the CronJob of a Job, if it has one. Otherwise `name`."""
     kind = name.workload
     if kind is None or kind not in _PARENT_KINDS:
         return name
@@ -97,7 +98,7 @@ def application_of_pod(pod: core.Pod, find: FindObject) -> ObjectName:
     suffix = f"-{pod.metadata.labels.get(HASH_LABEL)}"
     is_of_deployment = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)
     if is_of_deployment and find(kinds.REPLICA_SET, owner.namespace, owner.name) is None:
-        # The pods of a deleted ReplicaSet stay with their Deployment while they stop.
+        # The ReplicaSet is gone, but its terminating pods should still be listed under the Deployment.
         return owner._replace(kind=kinds.DEPLOYMENT.kind, name=owner.name.removesuffix(suffix))
     return application_of(owner, find)
 

@@ -1,6 +1,6 @@
 """Sets the default values of an object of any kind, before it is validated and stored.
 
-The defaults themselves are in the kind's strategy, its module in `orchestra.objects.strategies`.
+The defaults themselves are in `orchestra.objects.strategies`, which has one "strategy" class for each kind.
 """
 
 from orchestra.objects.copying import copy_of

@@ -1,9 +1,9 @@
 """Helpers for the ClusterTrustBundles that a pod mounts through a projected volume.
 
-For each projection, the control plane sends the node the matching certificates as a synthetic ConfigMap,
-which is not in the store. The agent (the node daemon, like the kubelet) treats it like any other ConfigMap:
-it caches it, updates volumes when it changes, and can start pods with it while the control plane is
-unreachable.
+For each projection, the control plane sends the node the matching certificates as a synthetic ConfigMap: one
+that is built only for sending, and cannot be read through the API. The node agent (like the kubelet) treats
+it like any other ConfigMap: it caches it, updates volumes when it changes, and can start pods with it while
+the control plane is unreachable.
 """
 
 import re
@@ -26,8 +26,8 @@ def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjecti
     # A slice is faster to iterate than the repeated field itself.
     for volume in pod.spec.volumes[:]:
         source = volume.volumeSource
-        # A shortcut for speed: nearly every pod has the standard ServiceAccount token volume, which has no
-        # clusterTrustBundle.
+        # `token_volume.SOURCE` is the projected volume kube-api-access, which nearly every pod has. It has no
+        # clusterTrustBundle, so it is skipped for speed.
         if source == token_volume.SOURCE:
             continue
         for part in source.projected.sources[:]:

@@ -43,7 +43,8 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
                 errors.invalid(f"data[{key}]", key, f"duplicate of key present in binaryData[{key}]")
         size = sum(len(text.encode()) for text in obj.data.values())
         if size + sum(map(len, obj.binaryData.values())) > BYTES_MAX:
-            errors.too_long("", BYTES_MAX)
+            # The limit applies to the whole object, so the error has no field path.
+            errors.too_long(path="", limit_bytes=BYTES_MAX)
 
     def validate_update(self, errors: FieldErrors, new: core.ConfigMap, old: core.ConfigMap) -> None:
         changed = {"data": new.data != old.data, "binaryData": new.binaryData != old.binaryData}
@@ -54,7 +55,7 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
         return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]
 
     def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command."""
+        """Writes the text of the `describe` command. It shows no other objects, so `related` is unused."""
         out.metadata(obj.metadata)
         out.title("Data")
         for key in sorted(obj.data):
@@ -69,5 +70,5 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
         out.line("")
 
 
-# The API server imports a kind's module when it is first needed, and reads this name.
+# `strategy_of(kind)` imports this module and returns this object.
 STRATEGY = ConfigMapStrategy()

@@ -1,4 +1,4 @@
-"""Validation rules that the strategies of ConfigMaps and Secrets share.
+"""Validation rules that ConfigMaps and Secrets share.
 
 Source: Kubernetes' pkg/apis/core/validation.
 """

@@ -2,10 +2,12 @@
 
 Controllers run their workers with `run_workers`, and so does the code that stores the status that nodes
 report. When a worker's write waits for a webhook, the pool starts a replacement, so that other work goes on.
-The replaced worker finishes its current step and then exits.
+A "step" is one call of the workers' function, such as one reconcile. The replaced worker finishes its current
+step and then exits.
 
-An `Author` is the user who makes a write, and the context variable `AUTHOR` holds that of the current task.
-A write signals that it is waiting by entering its author's context manager `waiting()`.
+The context variable `AUTHOR` holds an `Author`: the user as whom the current task writes. The store wraps
+each wait for a webhook in `with author.waiting():`. Each worker sets `waiting` to a context manager of its
+own, and so learns when it is blocked.
 """
 
 import asyncio
@@ -60,8 +62,8 @@ class _Worker:
             while self._active_task is not None:
                 await self._pool.step()
         finally:
-            # This breaks the reference cycle between the worker and its task, which only a full garbage
-            # collection might free. Those are rare in this process.
+            # This breaks the reference cycle between the worker and its task, so that both are freed without
+            # waiting for the garbage collector.
             self._active_task = None
         # The loop above ends normally only if this worker was replaced.
         self._pool.replaced -= 1
@@ -70,6 +72,7 @@ class _Worker:
     def _waiting(self) -> Iterator[None]:
         timer = asyncio.get_running_loop().call_later(REPLACE_AFTER_SECONDS, self._start_replacement)
         try:
+            # The author that was passed to `run_workers` may have its own `waiting`, which must run too.
             with self._pool.author.waiting():
                 yield
         finally:

@@ -49,10 +49,12 @@ _NO_ENDPOINT: Final = (
 class Announcer:
     """Follows the LoadBalancer Services and the machine's interfaces, and runs a speaker on each link in use.
 
-    Without LoadBalancer Services it has no socket, thread or timer. `address` returns the node's address, and
-    `record` records an Event about a Service. `alarm` is called when another node that holds an address seems
-    unreachable, so that the node agent checks its network paths to other nodes at once. `is_healthy` returns
-    whether the node's nftables rules for Services are up to date and work.
+    Without LoadBalancer Services it has no socket, thread or timer.
+
+    address: returns the node's IP address.
+    record: records an Event about a Service.
+    alarm: is called when the holder of an address seems unreachable, as a hint that its node may be down.
+    is_healthy: returns whether the node's nftables rules for Services are up to date and work.
     """
 
     def __init__(
@@ -91,7 +93,7 @@ class Announcer:
         self._interfaces = Interfaces()
         # The subscription to netlink notifications about interfaces; None while there are no addresses.
         self._watch: contextlib.ExitStack | None = None
-        # The timer sets the flag, which makes `run` read the interfaces again.
+        # `_read_timer` sets `_read_due`, which makes `run` read the interfaces again.
         self._read_timer: asyncio.TimerHandle | None = None
         self._read_due = False
         catalog.subscribe(self._service_changed)
@@ -106,8 +108,8 @@ class Announcer:
                 for address in self._read_services(health) | self._read_interfaces():
                     self._assign_link(address)
                 await self._sync_speakers()
+                # This listens on the health check node ports (`health.ports`), at the node's address.
                 await health.sync(self._address())
-                # `health.ports` has the health check node ports of the Services.
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_RETRY_S if health.ports else None):
                         await self._wake.wait()
@@ -124,7 +126,10 @@ class Announcer:
             self._wake.set()
 
     def set_pool(self, pool: str | None) -> None:
-        """Sets the addresses that may be announced: the masters' --load-balancer-pool, or None if unknown."""
+        """Sets the IP addresses that may be announced: the value of the masters' flag --load-balancer-pool.
+
+        None means that the value is unknown, and allows every address.
+        """
         if pool != self._pool:
             self._pool = pool
             self._changed.update(self._catalog.service_keys())
@@ -177,8 +182,8 @@ class Announcer:
         return set(self._owners) if failed or before != self._interfaces else set()
 
     def _notified(self, message: bytes) -> None:
-        # The masters may share a virtual IP, an address that moves between their machines. The master that
-        # has it renews its lifetime twice a second. Each renewal causes a notification, but changes nothing.
+        # This machine may also be a master, and have the virtual IP of the API (as with kube-vip). The master
+        # adds that address again twice a second so that it does not expire. Ignore those notifications.
         if not is_about_virtual_ip(message):
             self._read_later()
 
@@ -204,6 +209,8 @@ class Announcer:
         """Passes an address to the speaker of its link, or withdraws it if no Service has it any more."""
         before = self._links.pop(address, "")
         if isinstance(before, Link) and before in self._speakers:
+            # `known` means that a Service has the address, and `wanted` that this node stands for election.
+            # `set` takes effect at the speaker's next `commit`.
             self._speakers[before].set(address, known=False, wanted=False)
         if address not in self._owners:
             return
@@ -214,7 +221,6 @@ class Announcer:
                 link_or_reason = failure
         self._links[address] = link_or_reason
         if isinstance(link_or_reason, Link):
-            # `known` means that a Service has the address, and `wanted` that this node stands for election.
             self._speakers[link_or_reason].set(
                 address, known=True, wanted=all(self._owners[address].values())
             )
@@ -237,7 +243,7 @@ class Announcer:
         self._read_later(_RETRY_S)
 
     async def _sync_speakers(self) -> None:
-        """Applies the `set` calls to each speaker, handles its failure, and closes it if it is unused."""
+        """Commits each speaker's changes, handles its failure, and closes it if it has no addresses left."""
         for link, speaker in list(self._speakers.items()):
             error = speaker.error
             try:
@@ -262,8 +268,8 @@ class Announcer:
 
     def _report(self, link: Link, status: SpeakerStatus) -> None:
         """Records Events for the changes in the addresses that this node holds, or that no node does."""
-        # `held` has the addresses that this node holds, and `unheld` those without a holder. Both are sets in
-        # the compact form of `blocks.py`, which `addresses_in` iterates over.
+        # `held` has the addresses that this node holds, and `unheld` those without a holder. Both are sets of
+        # addresses stored as dicts of bitmaps. `difference` subtracts them, and `addresses_in` iterates.
         before = self._reported.get(link, SpeakerStatus(held={}, unheld={}))
         self._reported[link] = status
         for address in addresses_in(difference(status.held, before.held)):

@@ -1,6 +1,7 @@
-"""Load balancing in the agent's userspace proxy: chooses the endpoint for each TCP connection or UDP flow.
+"""Load balancing in the node agent's userspace proxy: picks an endpoint for each connection or UDP flow.
 
-The agent is the node's daemon. Its proxy forwards traffic to Services' endpoints where nftables rules cannot.
+The node agent is the daemon on each node. Like kube-proxy's former userspace mode, its proxy accepts
+connections for a Service, and relays them to the Service's endpoints.
 
 `proxy.py` has one balancer for each port that it serves, and a *route* is such a port with its endpoints. The
 balancer picks two endpoints at random, and takes the one with fewer connections. With session affinity, a
@@ -43,20 +44,22 @@ class PortBalancer:
         self._changed: asyncio.Future[None] | None = None
         # The number of connections in `wait_for_change`.
         self.waiting = 0
-        # How many of each endpoint's active connections are *unanswered*: the endpoint has not sent a byte,
-        # and may not even have accepted them. Stopping the endpoint now would lose them.
+        # How many of each endpoint's active connections are *unanswered*: the endpoint has not sent a byte.
+        # They may still be in its listen backlog, and would be reset if its pod were stopped now.
         self._unanswered: Counter[Address] = Counter()
         # The futures from `futures_for_first_answers`. Each completes when its endpoint has no unanswered
         # connection left.
         self._all_answered: dict[Address, asyncio.Future[None]] = {}
-        # The remaining fields are for Services whose workload is scaled to zero replicas while it is idle.
+        # The remaining fields are set by other modules of the proxy. They are for Orchestra's scale to zero,
+        # which removes all pods of an idle Service, and starts them again for the next connection.
         # The gate holds connections until a pod has started. It is None if the Service cannot scale to zero.
         self.gate: ConnectionGate | None = None
-        # Whether the Service may be scaled to zero without this node knowing. That is so after a restart of
-        # the agent, which uses the Services that it saved on disk until the control plane sends current ones.
-        # While this is true, connections wait longer for an endpoint.
+        # True after a restart of the agent, while its only copy of the Service is the one from its disk. The
+        # Service may have been scaled to zero since that was saved, so connections wait longer for an
+        # endpoint.
         self.may_be_asleep = False
-        # The number of clients' open TCP connections.
+        # The number of open TCP connections from clients. Unlike `active`, it includes those that have no
+        # endpoint yet.
         self.open_connections = 0
         # The event loop time at which a TCP connection last ended or a datagram last passed; 0 if never.
         self.used_at = 0.0

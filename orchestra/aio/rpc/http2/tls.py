@@ -3,8 +3,9 @@
 It is used instead of asyncio's TLS support. It lets a server start TLS after it has seen a connection's first
 bytes, keeps buffers small, and reports why a handshake has failed.
 
-The error messages call the peer "it", as in "cannot connect to HOST: it does not speak TLS". Some are
-constants in the module `causes`, and `cause_of` turns an SSLError into such a message.
+A failure is reported as a phrase that the caller puts after the peer's name, as in "cannot connect to HOST:
+it does not speak TLS". `causes.NO_TLS` and `causes.UNTRUSTED` are such phrases, and `cause_of` makes one from
+an SSLError. An `ExplainedConnectionError` is a ConnectionError with such a phrase as its message.
 """
 
 import asyncio
@@ -20,19 +21,21 @@ from orchestra.aio.rpc.http2.certificates import ALPN, authority_of, cause_of
 HANDSHAKE: Final = 0x16
 _ALERT: Final = 0x15
 _RECORD_BYTES_MAX: Final = 1 << 14
-# Data passes through OpenSSL in chunks of this size, because each connection's buffers stay as large as the
-# most that they have ever held. The second size applies with `use_small_buffers`.
+# Data passes through OpenSSL in chunks of this size, because a MemoryBIO keeps its memory once it has grown.
+# The second size applies with `use_small_buffers`.
 _CHUNK_BYTES: Final = 1 << 16
 _SMALL_CHUNK_BYTES: Final = 1 << 12
 # The most that a peer may send during the handshake. OpenSSL accepts certificate chains of up to 100 KiB.
 _HANDSHAKE_BYTES_MAX: Final = 1 << 17
-# The most output that TLS itself may produce after the handshake, which it does when the peer requests key
-# updates. An honest peer needs few of them, because a key lasts for 2^24 records.
+# After the handshake, OpenSSL answers each of the peer's KeyUpdate requests by itself. This limits the total
+# size of such answers, so that a peer cannot flood the connection. A well-behaved peer rarely updates keys.
 _CONTROL_OUTPUT_BYTES_MAX: Final = 1 << 16
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
-    """Sits between a socket's transport, whose protocol it is, and `protocol`, whose transport it is.
+    """Adds TLS between a socket and the application's `protocol`.
+
+    To the socket's transport, this object is the asyncio protocol. To `protocol`, it is the transport.
 
     `protocol.connection_made` is called after a successful handshake.
 
@@ -155,8 +158,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                 self._refuse(f"{causes.UNTRUSTED} ({why})")
                 return
         self._is_connected = self._is_open = True
-        self._finish_handshake("")
-        # The protocol's first write also flushes the last bytes of the handshake, which saves a system call.
+        self._finish_handshake(why="")
+        # The last handshake message may still be in `_outgoing`. It is sent together with the protocol's
+        # first write, which saves a system call.
         self._protocol.connection_made(self)
 
     def _refuse(self, why: str) -> None:
@@ -261,7 +265,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.resume_reading()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Adds the keys "has_tls", "peer_certificate" and "peer_authority" (its CA), the last two as DER."""
+        """Adds three keys to those of the socket's transport.
+
+        "has_tls" is True. "peer_certificate" is the peer's certificate, and "peer_authority" is the trusted
+        CA certificate at the end of its chain, both as DER.
+        """
         if name == "has_tls":
             return True
         if name == "peer_authority":

@@ -41,8 +41,8 @@ from orchestra.security.pki.keys import load_public_key, public_key_of
 from orchestra.store.kv.contract import Compacted
 from orchestra.store.objects import ObjectStore
 
-# The call `Secure` encrypts the remaining unencrypted Secrets if there are at most this many. Larger numbers
-# are left to a background task of the leader.
+# The method `Secure` encrypts up to this many leftover Secrets before it responds. If there are more, it
+# leaves them all to a background task of the leader.
 _MISSED_SECRETS_MAX = 256
 _NEXT_STAGE = {OPEN: PREPARING, PREPARING: MOVING, MOVING: SECURE}
 
@@ -70,8 +70,9 @@ class AccessService:
         self._keys = gate.keys
         # This master's cache of the stored credentials and the Trust record. Its methods:
         # - `members` returns the masters' names.
-        # - `catch_up` waits until the cache is up to date with the store.
-        # - `wait_ready` does the same, and then waits until this master has the newest keyring.
+        # - `catch_up` waits until the cache has all writes that the store has made so far.
+        # - `wait_ready` does the same, and then waits until this master has the newest keyring. It raises an
+        #   error before the stage MOVING.
         # - `change_trust(edit)` calls `edit` with copies of the Trust record and the keyring, and stores the
         #   edited record. It retries after a conflicting write.
         self._credential_cache = gate.credential_cache
@@ -127,6 +128,7 @@ class AccessService:
         name = getattr(request, holder)
         if holder == "master":
             await self._revoke_master(name)
+            # Revoking a master also revokes every join token of the cluster. JOIN_TOKENS are their two types.
             return pb.Credentials(
                 items=map(_without_token_hash, await revoke(lambda each: each.type in JOIN_TOKENS))
             )
@@ -180,8 +182,8 @@ class AccessService:
         trust = self._keys.trust
         if trust.stage == OPEN:
             return pb.SecurityStatus()
-        # `version` identifies the current CA bundle. Each node's credential records which bundle the node
-        # has.
+        # `version` identifies the current set of trusted CA certificates. A node's credential has the
+        # `version` of the set that the node has stored.
         version = trusts.authorities_version(trust)
         nodes = {node.metadata.name for node in (await self._objects.list(NODE)).items}
         node_credentials = [
@@ -194,8 +196,8 @@ class AccessService:
             stage=trust.stage,
             # Whether the caller is a trusted process on this machine, which needs no credentials.
             caller_is_local=await self._gate.is_local(context),
-            # Omit the temporary `founding` CA, with which a new cluster's masters authenticate each other
-            # until the first real CA exists.
+            # A `founding` CA is temporary, and is not shown. The first masters of a new cluster derive it
+            # from a shared token, only to authenticate each other.
             authorities=[each for each in trust.authorities if not each.founding],
             masters_behind=trusts.masters_behind(trust, self._credential_cache.members()),
             nodes_behind=sorted(nodes - {each.name for each in node_credentials if each.version == version}),
@@ -209,8 +211,8 @@ class AccessService:
         status = await self.Status(request, context)
         stage = status.stage
         if stage == MOVING and 0 < status.secrets_behind <= _MISSED_SECRETS_MAX:
-            # Masters may also serve etcd's API, through which a client can write a Secret in plain text after
-            # the leader has encrypted all the others.
+            # A Secret can be left over because masters may also serve etcd's API. A client of that API can
+            # write one in plain text after the leader's background task has finished.
             await self._secrets.encrypt_all()
         is_waiting = stage == MOVING and (
             status.secrets_behind or (status.nodes_behind and not request.force)
@@ -236,7 +238,7 @@ class AccessService:
 
     async def _drop_history(self) -> None:
         """Compacts the store, whose old revisions would carry unencrypted objects into backups."""
-        # Compacting discards only the history before a revision, so first add a revision with a dummy write.
+        # Compacting keeps the newest revision, so first make a dummy write that is newer than all plain text.
         await self._credential_cache.bump_revision()
         with contextlib.suppress(Compacted):
             await self._secrets.compact(self._secrets.revision)
@@ -246,8 +248,8 @@ class AccessService:
     ) -> pb.SecurityStatus:
         await self._credential_cache.wait_ready()
         if request.finish:
-            # The second step of a rotation: stop trusting all authorities except the newest. Given the
-            # current members, `retire_authorities` also drops the public keys of removed masters.
+            # The second step of a rotation: stop trusting all authorities except the newest. The call also
+            # removes from `trust.masters` any master that is not in the list that it is given.
             await self._credential_cache.change_trust(
                 lambda trust, _: trusts.retire_authorities(trust, self._credential_cache.members())
             )
@@ -267,7 +269,7 @@ class AccessService:
         return await self.Status(request, context)
 
     async def ExportKeyring(self, request: pb.ExportKeyringRequest, context: Context) -> Keyring:
-        """Returns the private keys with the list of authorities, for the key file that decrypts backups."""
+        """Returns the private keys and the list of authorities, which are needed to restore a backup."""
         await self._credential_cache.catch_up()
         if self._keys.trust.stage >= MOVING:
             await self._keys.wait_ready()
@@ -279,9 +281,9 @@ class AccessService:
         key = request.public_key
         # Raises BadRequest for a malformed key.
         load_public_key(key)
-        # `checked_join` validates the name and logs the outcome. `token` is the id of the caller's join
-        # token.
-        with checked_join(self._gate, name, context) as token:
+        # `checked_join` validates the name, and logs whether the block raises. It yields the id of the
+        # caller's join token, or "" for an administrator, who needs none.
+        with checked_join(self._gate, name, context) as token_id:
             if self._members is not None:
                 self._members.check_reachable()
                 # A member is `started` if it has run at least once.
@@ -290,11 +292,12 @@ class AccessService:
             before = self._keys.trust.masters.get(name)
             # A repeated call with the same key does not count as another use of the join token.
             if before is None or before.public_key != key:
-                await self._credentials.count_token_use(token)
+                await self._credentials.count_token_use(token_id)
 
             def add(trust: Trust, keyring: Keyring) -> None:
                 trusts.register_master(trust, name, key)
-                # This passes the keyring on to the masters that lack it, or creates the first one.
+                # This encrypts a copy of the keyring for each master that lacks one. A new cluster has no
+                # keyring yet: this creates it once a majority of the masters is registered.
                 trusts.distribute_keys(
                     trust, keyring, self._credential_cache.members(), self._credential_cache.now_seconds()
                 )

@@ -1,9 +1,9 @@
-"""The REST handler of `pods/portforward`: forwards TCP connections to a pod, through its node's agent.
+"""The REST handler of `pods/portforward`: forwards TCP to a pod, through the node agent (like the kubelet).
 
 Clients use one of three protocols: SPDY, SPDY tunnelled in a WebSocket, or channels directly on a WebSocket.
 In each, a forwarded connection has two channels (byte streams, which SPDY calls "streams"): one for its data,
 and one for an error message. A channel's `inbox` buffers what the client sends on it, and `inbox.discard`
-drops that and all further input. `assembly.py` registers the handler.
+drops that and all further input.
 """
 
 import asyncio
@@ -38,8 +38,8 @@ from orchestra.store.objects import ObjectStore
 
 _PROTOCOL: Final = "portforward.k8s.io"
 _TUNNELLED_PROTOCOL: Final = f"SPDY/3.1+{_PROTOCOL}"
-# The most ports on one WebSocket. Each has two channels, and the base64 protocol writes a channel's number as
-# one ASCII character, counting from "0".
+# The most ports on one WebSocket. The subprotocol `v4.base64.channel.k8s.io` writes channel number N as the
+# character chr(ord("0") + N). With 40 ports and two channels each, the last of these is still ASCII.
 _PORTS_MAX: Final = 40
 # After the client has closed its WebSocket or reset a SPDY data stream, the bytes that it sent have this long
 # to reach the pod.
@@ -49,7 +49,7 @@ _FLUSH_SECONDS: Final = 1.0
 class PortForwardHandler:
     """The handler of `pods/portforward`. It reaches the agents of the pods' nodes through `pod_streams`.
 
-    Each forwarded connection counts against its user's limit on long-running calls.
+    Each forwarded connection counts against the limit on how many watches and streams one user may have open.
     """
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
@@ -65,7 +65,7 @@ class PortForwardHandler:
             protocol = choose_protocol(request, (_TUNNELLED_PROTOCOL, *PROTOCOLS_V4))
             if protocol != _TUNNELLED_PROTOCOL:
                 return await self._over_channels(call, protocol)
-            # A bulk WebSocket may carry files, so it accepts large messages and waits for a slow client.
+            # `is_bulk` allows larger messages, and on closing gives a slow client longer to read the rest.
             transport = websocket_transport(await request.websocket(protocol, is_bulk=True))
         else:
             transport = await upgrade_to_spdy(request, choose_spdy_protocol(request, (_PROTOCOL,)))
@@ -92,7 +92,7 @@ class PortForwardHandler:
                     tasks.create_task(self.connect(call, port, data, error, can_half_close=False))
 
         # `serve` reads from the WebSocket while the work runs, and then closes the WebSocket.
-        await serve(connection, work(), _FLUSH_SECONDS)
+        await serve(connection, work(), grace_seconds=_FLUSH_SECONDS)
 
     async def connect(
         self,
@@ -117,10 +117,12 @@ class PortForwardHandler:
         with contextlib.suppress(ConnectionError), contextlib.ExitStack() as cleanup:
             cleanup.callback(data.inbox.discard)
             try:
-                # CALLER is the current call's user. `count_stream` charges that user's limit now, and returns
-                # the function that undoes that.
-                cleanup.callback(CALLER.get().count_stream())
-                # The tunnel is the TCP connection to the pod. It sends the inbox's bytes by itself.
+                # CALLER holds the user of the current request. `count_stream` adds one to that user's open
+                # streams, or raises an ApiError at the limit.
+                uncount_stream = CALLER.get().count_stream()
+                cleanup.callback(uncount_stream)
+                # `tunnel_to` connects to the pod's port, and copies the client's bytes from `data.inbox` to
+                # it. The loop below copies the other direction.
                 async with tunnel_to(self._pod_streams, stream_request, data.inbox) as tunnel:
                     while piece := await tunnel.read():
                         await data.write(piece)
@@ -153,6 +155,7 @@ class _SpdyForward:
             try:
                 await self._connection.listen()
             except ConnectionError:
+                # This aborts the HTTP request that was upgraded to SPDY.
                 self._call.request.abort()
             for task in self._running:
                 task.cancel()
@@ -189,7 +192,10 @@ class _SpdyForward:
         type_: str,
         second: "asyncio.Future[StreamChannel]",
     ) -> None:
-        """Waits for the second stream, and relays the TCP connection. `type_` is that of the first stream."""
+        """Waits for the second stream, and relays the TCP connection. `type_` is that of the first stream.
+
+        If the client does not open the second stream within OPEN_TIMEOUT_SECONDS, the first one is closed.
+        """
         await asyncio.wait((second,), timeout=OPEN_TIMEOUT_SECONDS)
         channels = [first]
         if second.done():

@@ -58,8 +58,8 @@ def _backing_service(api: apiregistration.APIService) -> list[str]:
 class AvailabilityReconciler:
     """Checks each APIService periodically and after relevant changes. The keys are APIService names.
 
-    `apis` makes the discovery requests. `scale_to_zero_index` finds the workloads behind a Service that sleep
-    or may sleep.
+    `apis` makes the discovery requests. `scale_to_zero_index` finds the workloads that a Service selects and
+    that use scale to zero.
     """
 
     def __init__(
@@ -117,8 +117,9 @@ class AvailabilityReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Checks one APIService, and writes its condition. The result has the delay until the next check.
 
-        It also lists the server's namespaced resources in an annotation. So the deletion of a namespace knows
-        whether it has to wait for this server, even while the server is down.
+        It also lists the server's namespaced resources in an annotation of the APIService. The namespace
+        controller deletes a namespace's objects only on servers with that annotation, so a server without
+        namespaced resources cannot block the deletion of a namespace by being down.
         """
         await self._writes.wait_until_cached(key, self._api_services)
         waking_since_ns = self._waking_since_ns.pop(key, None)
@@ -130,15 +131,15 @@ class AvailabilityReconciler:
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
         # This is None if the Service and its endpoints are in order, so that the discovery request decides.
         verdict = verdict_from_cluster_state(api, service, slices)
-        # Connections are held if no endpoint is ready, and an annotation on a slice says that the Service's
-        # workload may sleep.
+        # `are_connections_held` is true if the Service uses scale to zero and has no ready endpoint.
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
             workloads = self._scale_to_zero_index.selected_by((reference.namespace, reference.name))
-            # `are_endpoints_withdrawn` is true while the server is about to sleep. `waking_replicas` is
-            # nonzero while it sleeps: it is the replica count to restore.
+            # A workload goes to sleep in two steps. First its pods are taken out of the endpoints
+            # (`are_endpoints_withdrawn`). Then it is scaled to zero, and `waking_replicas` returns the
+            # replica count to restore. For a workload that is awake, that function returns 0.
             if any(each.are_endpoints_withdrawn or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
-                    return ReconcileResult(_CHECK_INTERVAL_NS)
+                    return ReconcileResult(requeue_after_ns=_CHECK_INTERVAL_NS)
                 # Go on to the discovery request, which wakes the server.
                 verdict = None
             elif is_available(api):
@@ -152,20 +153,21 @@ class AvailabilityReconciler:
             await self._write_condition(api, verdict)
             return DONE
         try:
-            # The check of an available server is "routine": it neither wakes the server nor keeps it awake.
-            with routine_calls(is_available(api)):
+            # A request with `is_routine` does not count as use of the server, so that these periodic checks
+            # do not keep it from sleeping. The check of an unavailable server does count, and wakes it.
+            with routine_calls(is_routine=is_available(api)):
                 kinds = await self._apis.discover(api)
         except ApiError as error:
             failures = self._failures[key] = self._failures.get(key, 0) + 1
             # One failure may come from a pod that is just being replaced.
             if failures > 1 or not is_available(api):
+                message = f"failing or missing response: {error}"
                 await self._write_condition(
                     api,
-                    AvailabilityVerdict(
-                        False, FAILED_DISCOVERY_CHECK, f"failing or missing response: {error}"
-                    ),
+                    AvailabilityVerdict(is_available=False, reason=FAILED_DISCOVERY_CHECK, message=message),
                 )
-            return ReconcileResult(min(_FIRST_RETRY_NS << min(failures - 1, 8), _CHECK_INTERVAL_NS))
+            retry_ns = min(_FIRST_RETRY_NS << min(failures - 1, 8), _CHECK_INTERVAL_NS)
+            return ReconcileResult(requeue_after_ns=retry_ns)
         self._failures.pop(key, None)
         resources = ",".join(sorted(each.plural for each in kinds if each.namespaced))[:_ANNOTATION_CHARS_MAX]
         if api.metadata.annotations.get(NAMESPACED_RESOURCES_ANNOTATION, "") != resources:
@@ -175,9 +177,10 @@ class AvailabilityReconciler:
                 del api.metadata.annotations[NAMESPACED_RESOURCES_ANNOTATION]
             api = await self._writes.update(key, api)
         await self._write_condition(api, PASSED)
-        return ReconcileResult(_CHECK_INTERVAL_NS)
+        return ReconcileResult(requeue_after_ns=_CHECK_INTERVAL_NS)
 
     async def _write_condition(self, api: apiregistration.APIService, verdict: AvailabilityVerdict) -> None:
-        changed = copy_of(api)
-        if set_verdict(changed, verdict, self._clock.wall_ns()):
-            await self._writes.update(api.metadata.name, changed, "status")
+        updated = copy_of(api)
+        has_changed = set_verdict(updated, verdict, self._clock.wall_ns())
+        if has_changed:
+            await self._writes.update(api.metadata.name, updated, subresource="status")

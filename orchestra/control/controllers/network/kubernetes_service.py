@@ -52,7 +52,7 @@ def _subsets(masters: Sequence[tuple[str, int]]) -> list[core.EndpointSubset]:
 
 
 class KubernetesServiceReconciler:
-    """Writes the Service and its Endpoints. `endpoints_mirroring` derives the EndpointSlice from them."""
+    """Writes the Service and its Endpoints. Another controller mirrors the Endpoints to an EndpointSlice."""
 
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
         # The random generator adds jitter to the delays of retries.
@@ -74,8 +74,8 @@ class KubernetesServiceReconciler:
         return [KUBERNETES_SERVICE_KEY]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # Only the Service, its Endpoints, the default ServiceCIDR and the namespace `default` matter.
-        # `latest` returns the new object, or the old one after a deletion.
+        # The keys below are those of the Service and its Endpoints, of the default ServiceCIDR, and of the
+        # namespace `default`. `latest` returns the new object, or the old one after a deletion.
         if key_of(latest(old, new)) in (
             KUBERNETES_SERVICE_KEY,
             ("", KUBERNETES),
@@ -101,7 +101,7 @@ class KubernetesServiceReconciler:
             spec = core.ServiceSpec(clusterIP=address, ports=[port])
             await self._writes.create(key, core.Service(metadata=_metadata(), spec=spec))
         elif service.spec.selector or not _LABELS.items() <= dict(service.metadata.labels).items():
-            # This is a user's own Service, so leave it unchanged. Version 0.3.0 let users take this name.
+            # A user has created this Service, which was possible up to Orchestra 0.3.0. Leave it unchanged.
             return DONE
         elif service.spec.clusterIP != address:
             # The Service range has changed, but a cluster IP is immutable. The next reconcile creates the

@@ -1,9 +1,12 @@
 """Tracks which nodes are lost, for the node lifecycle and taint eviction controllers.
 
-"The master" here is the leading control plane server, which runs the controllers. A node is *lost* when its
-agent (the node daemon, like the kubelet) is not connected to the master, and no grace period applies. A
-*disruption* is a period in which most nodes (partial) or all nodes (full) are lost. The master or the network
-is then the likely cause, so eviction slows down to one node per interval.
+"The master" here is the leading control plane server, which runs the controllers. Each node's agent (its
+daemon, like the kubelet) keeps a connection to it. A node is *lost* when its agent is not connected, except
+during an announced restart or shutdown, and during the *startup grace*: the time that an agent has to connect
+after the master has started or the Node was created.
+
+A *disruption* is a period in which most nodes (partial) or all nodes (full) are lost. The master or the
+network is then the likely cause, so eviction slows down to one node per `disrupted_eviction_interval_ms`.
 """
 
 from orchestra.base.log import get_logger
@@ -18,8 +21,7 @@ log = get_logger("controllers.node")
 
 # Each newly connected agent restarts the startup grace of the agents that are still missing. In total, this
 # delays their deadline by at most GRACE_EXTENSIONS_MAX grace periods, plus one for every NODES_PER_EXTENSION
-# nodes. Large clusters need longer, because as few as ten agents a second can connect when the master has to
-# send each of them all its pods and other objects.
+# nodes. Large clusters get more extensions because connecting all their agents takes longer.
 GRACE_EXTENSIONS_MAX = 5
 NODES_PER_EXTENSION = 50
 
@@ -27,8 +29,7 @@ NODES_PER_EXTENSION = 50
 class NodeHealth:
     """The health of all nodes, derived from their agents' connections. The caller reports every change.
 
-    The state is in memory only. After the master has started, every agent has the *startup grace* to connect
-    before its node counts as lost. All times are monotonic.
+    The state is in memory only. All times are monotonic. `nodes` has the Nodes under the namespace "".
     """
 
     def __init__(self, context: ControllerContext, nodes: Informer, recorder: Recorder) -> None:
@@ -47,7 +48,7 @@ class NodeHealth:
         self._lost = LostNodes()
         # When each Node object appeared. The agent of a new node gets the startup grace too.
         self._added_ns: dict[str, int] = {}
-        # For each node that was still lost when a disruption ended: the time before which its pods stay.
+        # For each node that was still lost when a disruption ended: the earliest time to evict its pods.
         self._no_eviction_until_ns: dict[str, int] = {}
 
     @property
@@ -81,7 +82,7 @@ class NodeHealth:
         For LOST, it is when the node was lost. For AWAITED (not connected since the master started) and
         RESTARTING (disconnected for an announced restart), it is the deadline for connecting. For
         SHUTTING_DOWN (the machine has announced its shutdown), it is the latest time to start evicting the
-        node's critical pods, which are evicted after its other pods. For CONNECTED, it is None.
+        pods with a system-critical priority class, which go last. For CONNECTED, it is None.
         """
         connection = self._liveness.state(name)
         if connection is None:
@@ -89,17 +90,18 @@ class NodeHealth:
             return (AgentState.AWAITED if now_ns < until_ns else AgentState.LOST), until_ns
         if connection.shutdown is not None:
             return AgentState.SHUTTING_DOWN, connection.shutdown.critical_at_ns
-        # The time of the disconnection, or the deadline of an expected restart. It is None while connected.
-        suspect_ns = connection.suspect_since_ns()
-        if suspect_ns is None:
+        # The time of the disconnection, or the deadline of an announced restart. It is None while connected.
+        lost_at_ns = connection.suspect_since_ns()
+        if lost_at_ns is None:
             return AgentState.CONNECTED, None
-        return (AgentState.RESTARTING if now_ns < suspect_ns else AgentState.LOST), suspect_ns
+        return (AgentState.RESTARTING if now_ns < lost_at_ns else AgentState.LOST), lost_at_ns
 
     def evict_not_before_ns(self, name: str) -> int:
-        """Returns the earliest time to evict a lost node's pods, given a current or recent disruption."""
+        """Returns the time until which a current or recent disruption delays evicting a node's pods, or 0."""
         spared_ns = self._no_eviction_until_ns.get(name, 0)
         if self.disruption is Disruption.NONE:
             return spared_ns
+        # The Nth node to be lost is due N intervals after `_disrupted_since_ns`. None means it is not lost.
         eviction_ns = self._lost.eviction_at_ns(name, self._disrupted_since_ns, self._interval_ns) or 0
         return max(eviction_ns, spared_ns)
 
@@ -144,8 +146,8 @@ class NodeHealth:
         begins_ns = min(
             max(since_ns, self._liveness.last_new_node_ns), since_ns + extensions * self._grace_ns
         )
-        # In a large cluster, heartbeats are less frequent, so agents take `slack_ns` longer to notice that
-        # the previous master is gone and to connect to this one.
+        # `slack_ns` is an extra allowance in large clusters. Heartbeats are less frequent there, so an agent
+        # needs longer to notice that the previous leader is gone.
         return begins_ns + self._grace_ns + self._liveness.slack_ns
 
     def _track(self, name: str, now_ns: int) -> None:

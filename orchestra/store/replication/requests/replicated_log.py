@@ -1,7 +1,8 @@
 """The interface of the etcd-like key-value store to Raft, for writes, linearizable reads and lease renewals.
 
 `LocalStore`, the store on one member of the Raft group, calls it. A "command" is one encoded write, which
-becomes part of the Raft log. The "core" is the Raft algorithm, and `core.node` is this member's id.
+becomes part of the Raft log. The "core" is the Raft algorithm, and `core.node` is this member's id. A "lease"
+is a TTL for keys, as in etcd, and not a Kubernetes Lease object.
 
 A request waits in one of the queues of this package, and `Wakeup` makes the "driver" take it. The driver is
 the task that runs the core, in `raft_loop/driver.py`.
@@ -30,8 +31,8 @@ from orchestra.store.replication.settings import MemberSettings
 _CALLERS_MIN = 4
 # The fraction of the callers that a batch waits for. Waiting for all would let the slowest hold up the rest.
 _CALLERS_FRACTION = 0.9
-# Beyond this many commands, a batch waits for only half of the callers. The requests of the other half are
-# then read from the network while this batch is written.
+# A batch waits for at most this many commands, or for half of the callers if that is more. With many callers,
+# one half's commands are thus written to disk while the other half's arrive over the network.
 _LARGE_BATCH_COMMANDS = 32
 # A batch stops waiting after this long without a new command.
 _PAUSE_SECONDS = 0.003
@@ -87,8 +88,8 @@ class ProposalBatcher:
         self.target_size = 0
         self._wake = wake
         self._loop = asyncio.get_running_loop()
-        # The most callers that have waited at the same time. It is lowered when a batch waits for them in
-        # vain.
+        # The most callers that have waited at the same time. It is lowered when a batch times out before it
+        # has reached its target size.
         self._expected_callers = 0
         # When the current batch began to wait.
         self._waiting_since = 0.0
@@ -163,19 +164,23 @@ class ReplicatedLog:
     ) -> None:
         """Creates the queues of requests.
 
-        While this member leads, `renew` renews a lease, and `answer` answers all other requests to the leader
-        (`pb.Ask`). `send` sends messages to other members.
+        A `pb.Ask` is a request that only the leader can serve, such as a lease renewal or a membership
+        change. If this member is itself the leader, it passes its renewals to `renew`, and its other Asks to
+        `answer`. `send` sends messages to other members.
         """
         timeout = settings.propose_timeout_ms / 1000
         # A request that the leader has not answered is sent again after this many seconds, and a read after
         # two heartbeat intervals.
         resend = settings.resend_ms / 1000
         read_resend = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
-        # Each kind of id starts at a random value, so that a late answer to this member's previous process
-        # matches no new request. For proposals that value is the "incarnation", which identifies the process.
-        self.proposals = ProposalQueue(core.node, rng.randrange(1 << INCARNATION_BITS), timeout, resend)
-        self.reads = ReadQueue(rng.randrange(1 << 48), timeout, read_resend, applied_index)
-        self.leader = LeaderClient(core.node, rng.randrange(1 << 62), answer, renew, send, timeout, resend)
+        # Request ids start at random values, so that after a restart, a late answer to a request from before
+        # the restart matches no new request. Proposals carry the random `incarnation` for the same purpose.
+        incarnation = rng.randrange(1 << INCARNATION_BITS)
+        first_read_id = rng.randrange(1 << 48)
+        first_ask_id = rng.randrange(1 << 62)
+        self.proposals = ProposalQueue(core.node, incarnation, timeout, resend)
+        self.reads = ReadQueue(first_read_id, timeout, read_resend, applied_index)
+        self.leader = LeaderClient(core.node, first_ask_id, answer, renew, send, timeout, resend)
         self.wakeup = Wakeup()
         self.batcher = ProposalBatcher(self.wakeup.wake)
         self._core = core
@@ -204,7 +209,7 @@ class ReplicatedLog:
     async def propose_once(self, command: bytes) -> CommandResult:
         """Proposes a command in this leader's current term, and never again in a later term.
 
-        A newly elected Raft leader uses this to write its own name to the key /orchestra/leader.
+        This is for a write that is valid only while this member leads, such as one that names it as leader.
 
         Raises: StoreUnavailable.
         """
@@ -223,7 +228,8 @@ class ReplicatedLog:
         if self._is_up_to_date():
             return
         answer = self.reads.add()
-        # The driver asks Raft for a read index. While it awaits one for earlier reads, new reads just queue.
+        # `needs_request` is true if the driver has to ask Raft for a ReadIndex now. It is false while such a
+        # request is in flight for earlier reads: this read then waits for the next request.
         if self.reads.needs_request:
             self.wakeup.wake()
         if self._timer is None:
@@ -234,7 +240,8 @@ class ReplicatedLog:
         """Returns whether this member has certainly applied every answered write, without asking Raft.
 
         That is true for the only member of a cluster, once it has applied the entries that it started with.
-        A learner (non-voting member) could apply a write and answer its client before this member applies it.
+        Being the only voter is not enough. A learner (non-voting member) serves clients too, and may apply a
+        committed write and answer its client before this member has applied that write.
         """
         core = self._core
         applied = self.reads.applied_index
@@ -261,8 +268,9 @@ class ReplicatedLog:
     async def lease_remaining(self, lease: int) -> int:
         """Returns how many seconds a lease has left. Raises: LeaseNotFound, StoreUnavailable."""
         self.proposals.check_open()
-        # `remaining` takes the lease's id, and the answer's `number` is the time left.
-        return (await self.leader.ask(pb.Ask(remaining=lease))).number
+        request = pb.Ask(remaining=lease)
+        seconds_left: int = (await self.leader.ask(request)).number
+        return seconds_left
 
     def _expire(self) -> None:
         """Fails requests whose deadline has passed, and sets a timer for the next deadline."""

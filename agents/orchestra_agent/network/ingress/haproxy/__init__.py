@@ -1,4 +1,4 @@
-"""Generates HAProxy's configuration for the node's Ingress and Gateway routes, and applies it.
+"""Configures the HAProxy on this node that serves the cluster's Ingresses and Gateways.
 
 Start reading at `proxy.py`, which drives these steps:
 

@@ -28,7 +28,7 @@ _Key = tuple[str, bool]
 
 @lru_cache(4096)
 def certificate_file(name: str) -> str:
-    """Returns the path by which the configuration refers to the certificate NAMESPACE/SECRET."""
+    """Returns the path of the certificate NAMESPACE/SECRET, relative to HAProxy's configuration files."""
     # `digest` returns a hexadecimal hash, which is safe to use in a file name.
     return f"../certificates/{digest(name)}.pem"
 
@@ -40,10 +40,11 @@ def choose_certificates(
 
     `usable` maps the NAMESPACE/SECRET of each certificate that HAProxy accepts to its PEM.
 
-    HAProxy's wildcards match only one label, so a name such as a.b.c needs its own line to get the
-    certificate of the host *.c. Such a line is written if a.b.c is itself a host, or is one of the DNS names
-    in that certificate. Likewise, each DNS name in the nameless host's certificate gets a line. That
-    certificate is the default only if the front has no usable `default_certificate`.
+    A host's wildcard may match several labels, but a wildcard in a crt-list matches only one. So for the name
+    a.b.c to get the certificate of the host *.c, it needs a line of its own. The names that are considered
+    are those of all hosts, and the matching DNS names in the certificates of multi-label and nameless hosts.
+
+    The default is the front's `default_certificate` if that is usable, and otherwise the nameless host's.
     """
     # The certificate of each host that has its own.
     own: dict[_Key, str] = {}
@@ -64,9 +65,10 @@ def choose_certificates(
         if not name or not HOST_NAME_PATTERN.fullmatch(name):
             continue
         candidates = [key for key in _matching_keys(name) if key in own]
-        # `target_port` is set if the front belongs to a single Gateway. Otherwise all namespaces share the
-        # front's port on the nodes, so a name may not inherit the certificate of just any wildcard.
-        if candidates and candidates[0][0] != name and not front.target_port:
+        # `target_port` is 0 for a port of the nodes, which the hosts of all namespaces share. Any other front
+        # belongs to one Gateway.
+        is_shared_front = not front.target_port
+        if candidates and candidates[0][0] != name and is_shared_front:
             candidates = _inheritable(candidates, own, its_hosts)
         if candidates:
             chosen[name] = own[candidates[0]]
@@ -83,11 +85,13 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
     if not hosts:
         return keys
     namespaces = {key: own[key].partition("/")[0] for key in keys}
-    # For a host that only Ingresses define, these are their namespaces and kube-system. Otherwise it is None.
+    # If all the host's rules come from Ingresses, it may inherit from the namespaces of those Ingresses,
+    # and from kube-system, which only administrators write to. For any other host, the result is None.
     trusted = trusted_namespaces(hosts[0])
     if trusted is None:
-        # The host comes from the Gateway API, so only the namespace of the listener's certificate is trusted.
-        # Wildcards with `one_label` come from Ingresses, so the listener is the most specific other key.
+        # The host belongs to a Gateway's listener, and may inherit only from the namespace of that
+        # listener's certificate. The listener is taken to be the first key without `one_label`, since
+        # only Ingresses set that.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]
@@ -97,7 +101,8 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
 def _names_in(pem: bytes) -> list[str]:
     """Returns the DNS names in the first certificate of a PEM, without parsing the certificate.
 
-    It searches the DER for the tag 0x82 (dNSName), a length and a name. False matches do no harm.
+    It searches the DER for the tag 0x82 (dNSName), a length and a name. Other bytes may match by chance,
+    which at worst adds a needless line to the crt-list.
     """
     block = re.search(rb"-----BEGIN CERTIFICATE-----([^-]*)", pem)
     try:
