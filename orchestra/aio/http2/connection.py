@@ -5,11 +5,11 @@
     while data := connection.sender.take_output():
         socket.write(data)
 
-This module splits the input into frames, and handles DATA, HEADERS, CONTINUATION and RST_STREAM. `control`
-handles all other frames, `sending` produces the output, and `stream` defines the events. `orchestra.aio.rpc`
-drives it from sockets. An event is a tuple: its kind, the stream or None, a value that depends on the kind,
-and whether the peer will send nothing more on the stream. The kinds, such as DRAINED and READY, are
-documented in `stream`. Most are imported here only to be re-exported.
+This module splits the input into frames, and handles DATA, HEADERS, CONTINUATION and RST_STREAM. `control.py`
+handles all other frames, and `sending.py` produces the output. The package `orchestra.aio.rpc` does the
+socket I/O. An event is a tuple: its kind, the stream or None, a value that depends on the kind, and whether
+the peer will send nothing more on the stream. `stream.py` defines the kinds. This module produces HEADERS,
+DATA, RESET and CLOSED (the connection has failed), and only re-exports the others.
 """
 
 from typing import Final
@@ -52,8 +52,8 @@ class Http2Connection:
 
     client: whether this side is the client, which opens the streams.
     memory: the memory budget that all connections of a server share.
-    may_stall: tells the server, by a custom HTTP/2 setting, that this client may be too busy to answer pings.
-        An Orchestra server then keeps the connection open as long as TCP segments are acknowledged.
+    may_stall: sends a custom HTTP/2 setting that asks an Orchestra server not to disconnect this client for
+        unanswered pings, because the client may be too busy to answer them.
     Each argument `now` is in seconds on a monotonic clock.
     """
 
@@ -67,19 +67,19 @@ class Http2Connection:
     ) -> None:
         self._client = client
         self._limits = limits
-        # Limits the rate of frames that serve no request, to defend against floods. Each such frame is
-        # charged FRAME_COST, and each reset stream RESET_COST. `charge` raises when the rate is too high.
+        # Defends against floods of frames that do no useful work, such as empty DATA frames. Each such frame
+        # is charged FRAME_COST, and each reset stream RESET_COST. `charge` raises when the rate is too high.
         self._overhead = OverheadLimiter(limits)
         if client:
-            # A client buffers only what it has requested, so only servers limit memory.
+            # A client receives only the responses to its own requests, so its budget is unlimited in effect.
             memory = MemoryBudget(1 << 62)
         elif memory is None:
             memory = MemoryBudget()
         self.sender = Sender(client, limits, memory, self._overhead)
         self.control = ControlFrames(client, limits, self.sender, self._overhead, may_stall)
         self.streams = self.sender.streams
-        # The stream IDs that the peer skipped the last time that it skipped any. Earlier gaps are forgotten,
-        # and their IDs then count as closed streams.
+        # The latest gap in the IDs of the peer's streams: if it opens 3 and then 9, this is range(4, 9).
+        # Earlier gaps are forgotten, and their IDs then count as closed streams.
         self._skipped_ids = range(0)
         # The connection error, once there is one. All later input is ignored.
         self.failure: ConnectionFailure | None = None
@@ -87,7 +87,7 @@ class Http2Connection:
         # The chunks of an incomplete frame, and their total size.
         self._partial_frame: list[bytes] = []
         self._partial_bytes = 0
-        # The size that completes that frame, or only its header while its length is unknown.
+        # The full size of that frame, or HEADER_BYTES while its header is still incomplete.
         self._needed_bytes = 0
         # The connection preface that a server still expects, or b"".
         self._preface = b"" if client else frames.PREFACE
@@ -104,7 +104,7 @@ class Http2Connection:
 
     def receive(self, data: bytes, now: float) -> list[Event]:
         """Parses received bytes, and returns the events. After a CLOSED event, close the socket."""
-        # The rate limiter needs the current time. The methods below also read it from `_overhead.now`.
+        # Store the time for the rate limiter, and for the methods below, which have no parameter `now`.
         self._overhead.now = now
         if self.failure is None:
             try:
@@ -255,8 +255,8 @@ class Http2Connection:
     def _on_frame_for_inactive_stream(self, id: int, what: str) -> None:
         """Handles a frame for a stream on which the peer may not send. Source: RFC 9113 §5.1.
 
-        A frame that was in flight when this side reset its stream must be ignored. There is no table of reset
-        streams, so frames are ignored for all closed streams up to the highest ID that was reset.
+        A frame that was in flight when this side reset its stream must be ignored. Only the highest ID that
+        this side has reset is remembered, so a frame is ignored for any closed stream up to that ID.
         """
         if self.control.is_idle(id) or id in self._skipped_ids:
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"{what} on idle stream {id}")
@@ -399,7 +399,7 @@ class Http2Connection:
             raise StreamFailure(ErrorCode.REFUSED_STREAM, "no more streams are accepted")
         if fields.is_too_large:
             raise StreamFailure(ErrorCode.ENHANCE_YOUR_CALM, "header fields beyond the limit")
-        # The result of the check is kept with the fields, so that a cached block is checked only once.
+        # `fields.request` caches the result of `check_request`, since the decoder reuses HeaderBlock objects.
         request = fields.request
         if request is None:
             request = fields.request = check_request(fields.fields)
@@ -423,7 +423,7 @@ class Http2Connection:
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a reset of idle stream {id}")
             self._overhead.charge(FRAME_COST)
             return
-        # Unlike `remove`, this also discards the stream's unsent data.
+        # This closes the stream, and discards its unsent data.
         self.sender.forget(stream)
         self.sender.events.append((RESET, stream, error_code(payload), True))
         # A reset after the response has begun is no abuse. For example, etcd's client renews a lease by

@@ -3,6 +3,8 @@
 Codes and details follow https://google.aip.dev/193. ErrorInfo.reason is Kubernetes' StatusReason. It decides
 the class of the received ApiError, because several classes share a code. For a call that got no such status,
 for example because the master (the control-plane server) is down, the client writes a message of its own.
+
+An error's `violations` are its validation errors for single fields, like Kubernetes' StatusCauses.
 """
 
 from collections.abc import Mapping
@@ -42,14 +44,15 @@ from orchestra.base.units import NS_PER_MS
 
 DOMAIN: Final = "orchestra"
 DETAILS_KEY: Final = "grpc-status-details-bin"
-# The entry "done": "no" in ErrorInfo.metadata means that the request has not taken effect and never will.
+# An error with `not_done` promises that the request has not taken effect and never will. The flag is sent as
+# the entry "done": "no" in ErrorInfo.metadata.
 _DONE: Final = "done"
 _NO: Final = "no"
 # A longer message is truncated, and ends with _TRUNCATION_MARK. The details still list the violations.
 _MESSAGE_CHARS_MAX: Final = 2048
 _TRUNCATION_MARK: Final = " …"
-# The most warnings that are sent with an error. They share the trailers with the error's violations, which
-# may take up half of the trailers' size limit.
+# The most warnings that are sent with an error. The gRPC trailers have a size limit, and must hold both the
+# warnings and the error's details.
 _WARNINGS_MAX: Final = 16
 
 CODES: Final[Mapping[type[ApiError], Code]] = {
@@ -143,7 +146,7 @@ def from_call_error(error: CallError, target: str = "") -> ApiError:
     )
     message = status.message
     if cls is Invalid and message.endswith(_TRUNCATION_MARK) and violations:
-        # Rebuild the full message from the violations.
+        # `invalid` builds an Invalid error whose message lists the violations. Use that untruncated message.
         message = invalid(kind, name, violations).message
     retry_after_ms = None
     if isinstance(retry, details.RetryInfo):
@@ -228,12 +231,13 @@ def _without_details(error: CallError, target: str) -> ApiError:
     code = error.code
     details = error.details
     where = f" at {target}" if target else ""
-    # `sent` is false if the server has certainly not processed the request. `cause` is a short text for users
+    # `error.sent` is true if the request may have reached the server. `error.cause` is a short text for users
     # that says why the call failed.
     if code is Code.UNAVAILABLE and not error.sent:
-        # For a TLS failure, `advice` returns its message and how to fix it. For other failures it returns "".
-        if advice := causes.advice(details):
-            return Unavailable(f"cannot connect to the master{where}: {advice}")
+        # This is the error's text plus a hint on how to fix it, or "" if the failure is not about TLS.
+        tls_explanation = causes.advice(details)
+        if tls_explanation:
+            return Unavailable(f"cannot connect to the master{where}: {tls_explanation}")
         if "," in target:
             return Unavailable(f"cannot reach any master{where}: do they run?")
         if details.startswith(causes.UNKNOWN_HOST):

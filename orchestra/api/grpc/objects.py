@@ -4,10 +4,13 @@ It is the gRPC counterpart of Kubernetes' REST API, and any master (control-plan
 ObjectStore implements the semantics. Each handler first gets the `ObjectRepresentation` of the request's
 kind, which hides the differences between built-in and custom kinds:
 
-- `version` is the requested API version of a custom kind, or None for a built-in kind. The store's parameter
-  for it is named `form`.
+- `version` is the requested API version of a custom kind, or None for a built-in kind. The store returns
+  objects in the version that is passed as `form=`.
 - `convert_items` converts encoded objects from the store's encoding to that of responses.
 - `effective_namespace` returns "" for a cluster-scoped kind.
+- `write_options` extracts a request's options for the store, such as the field manager.
+- `check_subresource` raises NotFound if the kind lacks the subresource.
+- `check_patch` validates a patch of a custom kind, and does nothing for a built-in kind.
 
 Most handlers return encoded responses, which `wire.py` assembles from the stored bytes without decoding them.
 An `api.Object` is a protobuf oneof that holds an object of any kind. `wrap` puts an object into one, and
@@ -48,11 +51,11 @@ from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.verbs.patching import parse_patch
 
 # The size limit of a list page for Orchestra's own client, which accepts larger responses than other gRPC
-# clients do. Do not lower it: programs that ignore the continue token would silently get fewer objects.
+# clients do. Keep it large: a user's script that reads only the first page would miss objects otherwise.
 OWN_CLIENT_LIST_BYTES_MAX: Final = RESPONSE_BYTES_MAX // 2
-# Orchestra's own client gets all events of a revision in one response, up to this size. If it reconnected in
-# the middle of a revision, it would get some events twice. The 4096 bytes are for the response's other
-# fields.
+# Orchestra's own client gets all events of a revision in one response, up to this size. A watch resumes only
+# at the start of a revision, so a client that disconnects after part of one gets those events again. The 4096
+# bytes are for the response's other fields.
 OWN_CLIENT_WATCH_BYTES_MAX: Final = RESPONSE_BYTES_MAX - 4096
 # A watch response is split between two revisions when it reaches this size.
 WATCH_RESPONSE_BYTES: Final = 1024 * 1024
@@ -84,8 +87,8 @@ class ObjectsService:
         return self.open_watches.count
 
     async def Kinds(self, request: api.KindsRequest, context: Context) -> api.KindsResponse:
-        # Wait until `kinds` reflects all CustomResourceDefinitions, even those just written through another
-        # master. `defined` watches the definitions, and updates `kinds`.
+        # Wait until the registry `kinds` includes the kinds of all CustomResourceDefinitions, even of those
+        # just written through another master.
         await self._objects.defined.catch_up()
         kinds, token = page_of((await served_kinds(self._objects.kinds, request)).kinds, request)
         return api.KindsResponse(kinds=kinds, continue_token=token)
@@ -127,8 +130,8 @@ class ObjectsService:
         revision = parse_resource_version(request.resource_version)
         bytes_max = OWN_CLIENT_WATCH_BYTES_MAX if _is_own_client(context) else PAGE_BYTES_MAX
         encoder = _WatchEncoder(request.allow_bookmarks, initial=revision == 0, bytes_max=bytes_max)
-        # This raises Expired if the watch would start before the namespace was created, and so could show the
-        # caller the objects of a deleted namespace with the same name.
+        # This raises Expired if `revision` is from before the namespace was created. Such a watch could
+        # reveal the objects of an earlier, deleted namespace with the same name.
         await self.open_watches.check_start(
             representation.kind, representation.effective_namespace(request.namespace), revision
         )
@@ -197,10 +200,12 @@ class ObjectsService:
         if not request.field_manager:
             raise BadRequest("a patch of the type APPLY needs a field_manager")
         await representation.check_patch(request)
-        # A large or complex patch is parsed in a thread, so that it does not block the event loop. Calls
-        # with the same queue name, here "decoding", run one at a time.
-        is_long = estimate_work_bytes(request.patch) > OFFLOAD_THRESHOLD_BYTES
-        manifest = await compute_in_thread_if(is_long, partial(parse_patch, request.patch), "decoding")
+        # A large or complex patch is parsed in a thread, so that it does not block the event loop. The
+        # "decoding" queue runs one such job at a time.
+        is_expensive = estimate_work_bytes(request.patch) > OFFLOAD_THRESHOLD_BYTES
+        manifest = await compute_in_thread_if(
+            is_expensive, partial(parse_patch, request.patch), queue_name="decoding"
+        )
         applied, _ = await self._objects.server_apply(
             representation.kind,
             representation.effective_namespace(request.namespace),

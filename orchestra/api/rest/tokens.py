@@ -1,8 +1,8 @@
 """The TokenRequest API (`serviceaccounts/token`), and OIDC discovery for ServiceAccount tokens.
 
-Other systems verify these tokens with the issuer's discovery document and key set (JWKS). The signing keys
-come from the `Gate`, the master's access control. `assembly.py`, which builds the REST API's table of routes,
-calls `add_tokens`.
+Other systems verify these tokens with the issuer's discovery document and key set (JWKS). A "master" is a
+control plane server. Its `Gate` authenticates and authorizes requests, and has the keys that sign tokens.
+`assembly.py`, which builds the REST API's table of routes, calls `add_tokens`.
 
 Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
 """
@@ -104,15 +104,15 @@ class _Tokens:
         if caller.user.node:
             # A node may request only a token that a projected volume of one of its own pods asks for.
             check_node_token(caller.user.node, bound, spec)
-        # A token that a node requests is tied to the node's credential (the token's `holder`), and becomes
-        # invalid if that credential is revoked.
-        node_credential = caller.credential if caller.user.node else ""
+        # Unlike in Kubernetes, a token that a node requests records the ID of the credential with which the
+        # node authenticated. Revoking that credential also invalidates the token.
+        node_credential_id = caller.credential if caller.user.node else ""
         # The claims of a token that is bound to a pod include the UID of that pod's Node.
         node = None
         if isinstance(bound, POD.message) and bound.spec.nodeName:
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", bound.spec.nodeName)
-        # This waits until this master has the newest signing keys.
+        # This waits until this master can sign tokens.
         await self._gate.keys.wait_ready()
         token, claims = signed_token(
             self._gate,
@@ -121,7 +121,7 @@ class _Tokens:
             spec.expirationSeconds,
             bound=bound,
             node=node,
-            holder=node_credential,
+            holder=node_credential_id,
         )
         metadata.uid = account.metadata.uid
         metadata.creationTimestamp.seconds = claims.issued_seconds
@@ -158,21 +158,21 @@ class _Tokens:
         """Answers with the discovery document or key set. A cluster without authentication has neither."""
         keys = self._gate.keys
         try:
-            # This waits for the newest keys, and raises NotSupported if the cluster has no authentication.
+            # This waits until `keys` is up to date. It raises NotSupported if authentication is off.
             await self._gate.credential_cache.wait_ready()
         except NotSupported as error:
             raise NotFound(error.message) from None
         if call.target.path.startswith(KEY_SET_PATH):
-            # A signing key is created together with a cluster CA, and has that CA's id. Leave out the keys of
-            # retired CAs.
+            # Orchestra creates a token signing key with each new certificate authority (CA) of the cluster,
+            # and gives both the same ID. Publish only the keys whose CA is still trusted (not "retired").
             valid = {
                 id_: key
                 for id_, key in keys.keyring.token_keys.items()
                 if id_ in keys.unretired_authority_ids
             }
             return json_reply(key_set(valid), _CACHING, media_type="application/jwk-set+json")
-        # Only pods can resolve the issuer's host name, so the key set's URL has the host that the caller
-        # used.
+        # The issuer's host name (orchestra.cluster) is not in public DNS, so the key set's URL uses the
+        # request's Host header instead.
         url = f"https://{call.request.header('host')}{KEY_SET_PATH}"
         return json_reply(issuer_configuration(url), _CACHING)
 

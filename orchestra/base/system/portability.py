@@ -55,8 +55,7 @@ def local_libc() -> str:
     try:
         return ".".join((os.confstr("CS_GNU_LIBC_VERSION") or "").replace(" ", "-").split(".")[:2])
     except (OSError, ValueError):
-        # musl does not report its version. A system that is recent enough for Python 3.11, which Orchestra
-        # needs, has musl 1.2. That is also the newest version in any musllinux wheel tag.
+        # musl does not report its version. Assume 1.2, the version on systems recent enough to run Orchestra.
         has_musl = os.path.isdir("/lib") and any("ld-musl-" in name for name in os.listdir("/lib"))
         return "musl-1.2" if has_musl else ""
 
@@ -68,7 +67,7 @@ def cache_folder() -> str:
 
 
 def socket_error_message(error: OSError) -> str:
-    """Returns the standard message of a socket error, such as "Connection refused", and nothing else."""
+    """Returns a socket error's standard message, such as "Connection refused", without number or address."""
     number = getattr(error, "winerror", None) or error.errno or 0
     if IS_WINDOWS:
         return _SOCKET_ERRORS.get(number) or error.strerror or str(error)
@@ -119,15 +118,16 @@ def try_lock(descriptor: int, *, shared: bool = False) -> bool:
     On Windows every lock is exclusive, even with `shared`.
     """
     fcntl = _fcntl()
-    # Windows raises the same error for every cause, and under Wine the error has no errno.
-    refusal = BlockingIOError if fcntl else OSError
+    # On Windows, a lock that is already held cannot be told reliably from other failures, so every OSError
+    # counts as a held lock.
+    already_locked_error = BlockingIOError if fcntl else OSError
     try:
         if fcntl:
             fcntl.flock(descriptor, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
         else:
             msvcrt: Any = importlib.import_module("msvcrt")
             msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
-    except refusal:
+    except already_locked_error:
         return False
     return True
 
@@ -181,11 +181,12 @@ def split_command(line: str) -> list[str]:
 
 
 def is_terminal(descriptor: int) -> bool:
-    """Whether a file descriptor is a terminal. On Windows, `os.isatty` alone would also accept NUL."""
+    """Whether a file descriptor is a terminal."""
     if descriptor < 0 or not os.isatty(descriptor):
         return False
     if IS_WINDOWS:
         from orchestra.base.system import windows_console
 
+        # `os.isatty` is also true for NUL, Windows' /dev/null. Only a real console has a console mode.
         return windows_console.mode_of(descriptor) is not None
     return True

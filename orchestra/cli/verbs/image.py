@@ -65,10 +65,11 @@ async def _run_on_nodes(session: Session, action: Callable[[str], Awaitable[None
         try:
             await action(node)
         except NotSupported:
-            # Orchestra 0.3.0 does not have the API calls for images.
+            # The master runs Orchestra 0.3.0, a release that lacks the API calls that this command makes.
             return "error: a master is too old for images (0.3.0): upgrade it"
         except ApiError as error:
             if is_connection_failure(error):
+                # The master is unreachable, so the message does not name the node.
                 return "\n".join(session.error_lines(error))
             return f"error: node/{node}: {error}"
         return ""
@@ -89,10 +90,12 @@ def _digest_text(session: Session, digest: str) -> str:
     return digest if session.options.output == "wide" else digest.partition(":")[2][:12]
 
 
-def _print_images(session: Session, header: Sequence[str], rows: list[list[str]], items: list[Any]) -> None:
-    """Prints `rows` as a table, or with `-o json` the same images as `items`."""
+def _print_images(
+    session: Session, header: Sequence[str], rows: list[list[str]], json_items: list[Any]
+) -> None:
+    """Prints `json_items` if `-o json` is given, and otherwise `rows` as a table."""
     if session.options.output == "json":
-        session.print_line(json.dumps(items, indent=4))
+        session.print_line(json.dumps(json_items, indent=4))
     elif rows:
         session.write(plain_table(header, sorted(rows), headers=not session.options.no_headers))
     else:
@@ -135,9 +138,12 @@ async def _pull(session: Session) -> int:
     docker_configs = []
     failures = []
     for name in session.options.secret:
-        if not (logins := docker_configs_of(await session.client.get(SECRET, session.namespace, name))):
+        secret = await session.client.get(SECRET, session.namespace, name)
+        # These are the values of the Secret's keys .dockerconfigjson and .dockercfg.
+        configs = docker_configs_of(secret)
+        if not configs:
             raise OrchestraError(f'secret "{name}" has no login: see orchestra create secret docker-registry')
-        docker_configs += logins
+        docker_configs += configs
     for reference in references:
         failures += await _run_on_nodes(
             session, partial(_pull_on_node, session, str(reference), docker_configs)
@@ -179,8 +185,8 @@ async def _remove_images(session: Session) -> int:
 
 async def _remove_from_nodes(session: Session, reference: Reference) -> list[str]:
     """Removes an image from those of the selected nodes that have it. Returns the error lines."""
-    # A node lists the image under its short name if it came from the masters' registry, and otherwise under
-    # its fully qualified name.
+    # A node may list the image under either of two names: nginx:1 if it came from the masters' registry, and
+    # otherwise docker.io/library/nginx:1.
     names = set(reference.names_on_nodes())
     removed = []
 

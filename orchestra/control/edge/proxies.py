@@ -1,7 +1,8 @@
 """Selects the nodes that run the HTTP proxy for Ingresses and Gateways, and tracks what they report.
 
-A "front" is one port on which the proxies accept requests. It is named like "nodes/80" for a port on the
-nodes' own addresses, or like "NAMESPACE/GATEWAY/443" for a port on a Gateway's own address.
+Unlike Kubernetes, Orchestra has this proxy built in. A "front" is one port on which clients reach the
+proxies. The front "nodes/80" is port 80 on the nodes' IP addresses. The front "NAMESPACE/GATEWAY/443" is port
+443 on an IP address that is allocated to that one Gateway.
 
 Each agent (the node daemon, like the kubelet) sends a ProxyReport (`routes_v1.proto`). Its `ports` has the
 port number of each front that the proxy serves, and `unserved_fronts` the reason for each other front.
@@ -42,20 +43,20 @@ class ProxyNode(NamedTuple):
     addresses: tuple[str, ...]
     # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs.
     public_addresses: tuple[str, ...]
-    # The port number on which this node serves the front. It need not be the PORT in the front's name.
+    # The port on the node's address at which the front is served. It may differ from the one in its name.
     port: int
 
 
 class FrontStatus(NamedTuple):
     """Which nodes serve a front."""
 
-    # The ready nodes that serve it, sorted by name. If any has a pod network (its pods have IP addresses of
-    # their own), those without one are omitted.
+    # The ready nodes that serve it, sorted by name. Nodes without a pod network are included only if no node
+    # with one serves the front.
     nodes: tuple[ProxyNode, ...]
     # Why no node serves it, as a sentence without a full stop. It is "" if `nodes` is not empty.
     why_unserved: str
-    # False while a ready node has yet to report and REPORT_SECONDS have not passed. `nodes` may then be
-    # incomplete, so callers must neither remove an address from a status, nor report the front as not served.
+    # False while a ready node's report on this front is missing but not yet overdue (REPORT_SECONDS). `nodes`
+    # may then be incomplete, so callers must not remove an address from a status, or call the front unserved.
     is_known: bool
 
 
@@ -70,6 +71,7 @@ class _NodeSummary(NamedTuple):
     # Whether the node has an agent, of a release that can run the proxy.
     supports_proxy: bool
     is_ready: bool
+    # Whether the node's pods get IP addresses of their own. Otherwise they all use the host's network.
     has_pod_network: bool
     # As in ProxyNode.
     addresses: tuple[str, ...]
@@ -88,9 +90,9 @@ def _summarize(node: core.Node) -> _NodeSummary:
     )
     # The kubeletVersion includes the Orchestra release of the node's agent. A Node without one has no agent.
     release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
+    # Orchestra 0.3 and 0.4 have no proxy.
     supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
-    # HOST means that the node's pods use the node's own network.
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
     created = node.metadata.creationTimestamp.seconds
     return _NodeSummary(
@@ -122,11 +124,11 @@ def _changed_keys(one: Mapping[str, object], other: Mapping[str, object]) -> lis
 class Proxies:
     """Watches the Nodes and their proxies' reports.
 
-    feed: receives the agents' reports. `feed.reports` has each node's latest one, still encoded, and
-        `feed.reported` is a callback that gets a node's name when its report changes.
+    feed: receives the agents' reports. `feed.reports` has each node's latest one, still encoded. This class
+        sets the callback `feed.reported`, which the feed calls with a node's name when its report changes.
     selection_changed: called with the names of the newly selected nodes, and of those no longer selected.
     front_status_changed: called with the fronts whose `front_status()` may have changed, or None for all.
-    refusals_changed: called with a name whose `refusal_reason()` may have changed.
+    refusals_changed: called with the name of an object for which `refusal_reason(name)` may have changed.
     """
 
     def __init__(
@@ -180,6 +182,7 @@ class Proxies:
             self._selection_changed(
                 sorted({*self.selected_nodes} - {*previous}), sorted({*previous} - {*self.selected_nodes})
             )
+        # While no node is selected, any node's change can alter the result of `_why_no_node_is_selected`.
         if name in self.selected_nodes or previous != self.selected_nodes or not previous:
             self._front_status_changed(None)
 

@@ -43,7 +43,7 @@ class FleetRestore:
     """
 
     file: Path
-    # The file with the cluster's secret keys, which is kept apart from the backup.
+    # The file with the cluster's private keys, which decrypt the backup's Secrets. It is not in the backup.
     keys: Path
     has_volumes: bool
 
@@ -79,15 +79,15 @@ class FleetRestore:
             raise OrchestraError("the restore is unfinished: fix the errors above, and run this again")
         names = {each.name for each in fleet.remotes if AGENT in each.installed.roles}
         for name in sorted(set(await cluster.get_nodes()) - names):
-            # A node stays if its agent is connected to a master now.
+            # Keep a node whose agent (like the kubelet) has connected to the restored cluster nevertheless.
             if not await cluster.is_connected(name):
                 fleet.print_line(f"The backup's node {name} is not among these hosts, and is removed.")
                 # This revokes the agent's credentials.
                 await cluster.remove_from_cluster(name, AGENT)
                 await cluster.run("delete", "node", name, "--ignore-not-found")
-                # Force-delete the node's pods, so that their replacements start at once. Normally the masters
-                # first wait until a disconnected agent must have killed its pods. That is needless here,
-                # because these pods ran in the former cluster, and never in the restored one.
+                # Force-delete the node's pods, so that their replacements start at once. There is no need to
+                # wait for them to stop, because they ran in the former cluster, and never in the restored
+                # one.
                 pods = "pods", "-A", f"--field-selector=spec.nodeName={name}"
                 await cluster.run("delete", *pods, "--force", "--grace-period=0")
         if self.has_volumes:

@@ -4,8 +4,7 @@ Its JSON does not follow the rules of other messages: it has floating-point numb
 that are not identifiers (`$ref`), and fields that hold either a schema or something else. So the general
 encoder and decoder treat a schema as one value, and call this module for it.
 
-`large_json` gives the same results as the module `json`, but does not hold the GIL for a whole large
-document.
+`large_json` is a replacement for the module `json`, with the same results.
 """
 
 import math
@@ -19,18 +18,19 @@ from orchestra.base import large_json
 from orchestra.objects.codec.problems import TYPE_INVALID, UNKNOWN, MapKey, describe_value
 
 # The limit for nested protobuf messages. Protobuf's parsers reject more than 100 levels, and a schema is sent
-# inside other messages. One level of `properties` takes two: the map's entry and its value.
+# inside other messages. Each level of `properties` nests two messages: a map entry, and the schema in it.
 DEPTH_MAX: Final = 80
 TOO_DEEP: Final = f"is nested too deeply: a schema has at most {DEPTH_MAX // 2} levels"
 
-# The path to a value as a linked list: the parent's path and the last step. A step is a field's name, a
-# list's index, or a MapKey, which is a string that errors show in brackets, as in `properties[size]`.
+# The path to a value as a linked list: (the parent's path, the last component). A component is a field name,
+# a list index, or a MapKey: a string that errors show in brackets, like `size` in `properties[size]`.
 _PathLink: TypeAlias = Any
 # A callback that takes a problem's path, text and reason. The reason is that of a Kubernetes field error:
 # TYPE_INVALID is "FieldValueTypeInvalid", and UNKNOWN is "FieldValueUnknown".
 ReportProblem: TypeAlias = Callable[[_PathLink, str, str], None]
 
-# The messages that hold either a schema or an alternative, each with the field of its alternative.
+# The union messages, which hold either a `schema` or a list or boolean. Each maps to the name of its field
+# for the list or boolean.
 _ALTERNATIVE_FIELDS: Final = {
     "JSONSchemaPropsOrArray": "jSONSchemas",
     "JSONSchemaPropsOrBool": "allows",

@@ -4,6 +4,7 @@ A ClusterTrustBundle holds CA certificates, which pods in any namespace can moun
 `strategy.py` documents each attribute and hook of a strategy.
 
 `errors.check(path, text, syntax_check)` records an error for the field at `path` if `text` fails the check.
+The module `names` has such checks: `names.signer_name`, for example, checks the syntax of a signer's name.
 `bundle_problem` returns why a PEM text is not a bundle of CA certificates, or "".
 """
 
@@ -38,6 +39,7 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     update_requires_resource_version = True
     # The generic check only requires the name to be valid in a URL path. `validate` checks the rest.
     name_syntax = "path_segment"
+    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "SIGNERNAME")
     docs = DOCS

@@ -44,7 +44,7 @@ def load_json(data: bytes, subject: str, values_max: int = DOCUMENT_VALUES_MAX) 
         keys_from_end = dict.fromkeys(key for key, _ in reversed(pairs))
         has_duplicates = True
         marked = _DictWithDuplicates((key, result[key]) for key in reversed(keys_from_end))
-        # A key's first occurrence removes it from the dict, so every further occurrence gets the default.
+        # `pop` finds each key only once. When a key occurs again, it returns `marked`, used as a sentinel.
         marked.repeated = list(dict.fromkeys(key for key, _ in pairs if result.pop(key, marked) is marked))
         return marked
 
@@ -55,14 +55,14 @@ def load_json(data: bytes, subject: str, values_max: int = DOCUMENT_VALUES_MAX) 
     if len(data) > 2 * values_max and _count_separators(data) > values_max:
         raise too_many_values(subject, values_max)
     try:
-        # This is like json.loads, but in a worker thread it lets other threads run during a large text.
+        # `large_json.loads` gives the same result as `json.loads`.
         value = large_json.loads(text, object_pairs_hook=mapping, parse_constant=_reject_constant)
     except RecursionError:
         raise _too_deep(subject) from None
     except ValueError as error:
         raise NotJson(f"{subject} is not JSON: {error}") from None
-    is_small = len(data) <= values_max and data.count(b"{") + data.count(b"[") <= DEPTH_MAX
-    if not is_small:
+    is_surely_within_limits = len(data) <= values_max and data.count(b"{") + data.count(b"[") <= DEPTH_MAX
+    if not is_surely_within_limits:
         check_depth_and_size(value, subject, values_max)
     return value, sorted(islice(_duplicate_paths(value, ()), PROBLEMS_MAX), key=len) if has_duplicates else []
 

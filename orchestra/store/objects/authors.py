@@ -30,9 +30,9 @@ class Author:
     groups: tuple[str, ...] = (_AUTHENTICATED,)
     uid: str = ""
     extra: Mapping[str, Sequence[str]] | None = None
-    # Adds an annotation to the request's audit event, given its key, its value and a kind. The kind is None
-    # unless the value may quote an object, such as a Secret. Then it is that object's kind, and the
-    # annotation is dropped unless the audit log also records the bodies of such objects.
+    # `annotate(key, value, quoted)` adds an annotation to the request's audit event. If `value` may contain
+    # data from an object, such as a Secret, `quoted` is that object's kind, and otherwise None. To avoid a
+    # leak, such an annotation is added only if the audit log also records the bodies of objects of that kind.
     annotate: Callable[[str, str, Kind | None], None] = _discard_annotation
     # Returns the time until the caller's deadline, or None if the caller has no deadline.
     seconds_left: Callable[[], float | None] = lambda: None
@@ -44,8 +44,8 @@ class Author:
     # If set, the total time for all webhooks of one write. A webhook that fails is then ignored, regardless
     # of its failurePolicy. It is set for the writes that register a node.
     webhook_budget_seconds: float | None = None
-    # Returns a context manager that a write enters while it waits for a webhook. A controller's pool of
-    # worker tasks (`worker_pool.py`) uses it to start another task in the meantime.
+    # The store wraps each wait for a webhook in `with author.waiting():`. This tells a controller that one of
+    # its workers is blocked, so that it can start an extra worker.
     waiting: Callable[[], AbstractContextManager[object]] = nullcontext
 
 

@@ -54,19 +54,23 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     disk_budget = DiskBudget(folder, thresholds)
 
     def count_work() -> None:
-        """Counts a tar entry or similar work, such as making a missing directory, and checks the limits."""
+        """Counts one tar entry, and checks the limits.
+
+        Extra work counts as further entries: creating a missing parent directory, following a symbolic link,
+        or parsing large extended headers.
+        """
         nonlocal entries
         entries += 1
         # The allowed number of entries grows with the compressed size.
         check_entries(entries, blob.byte_count)
         disk_budget.check()
 
-    def check() -> None:
+    def check_expansion() -> None:
         """Checks the expansion so far, against decompression bombs, and the free disk space."""
         check_bytes(archive.byte_count, blob.byte_count)
         disk_budget.check()
 
-    pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check)
+    pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check_expansion)
     reader = TarReader(pieces, count_work)
     # The tree writes the archive's entries to disk.
     tree = LayerTree(folder / FILES_FOLDER, count_work)
@@ -87,6 +91,6 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     with (folder / METADATA_FILE).open("w") as file:
         # `tree.finish` sets the directories' modes and times. It returns two lists for the metadata: the
         # directories that have no entry of their own in the archive, and those that contain whiteouts.
-        # `is_opaque` is written only so that a node agent that is downgraded to 0.4.0 can still read this
-        # file.
+        # `is_opaque` is no longer read. Release 0.4.0 of the node agent requires the key, so it is written in
+        # case the node is downgraded.
         json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)

@@ -18,9 +18,9 @@ from orchestra_agent.network.netfilter.base_rules import PROTOCOL_NAMES
 # that, they are merged into "other addresses" or "many ports".
 _PEERS_MAX = 8
 _PORTS_MAX = 4
-# The same drop is reported again after this time, with all packets since.
+# The shortest time between two reports of the same `Drop`. Packets dropped in between count toward the next.
 _REPEAT_S: Final = 30.0
-# The rate limits on reports, for each pod and for the node: (burst size, seconds for each further report).
+# The token buckets that limit reports, for each pod and for the node: (capacity, seconds to refill a token).
 _POD_RATE = (12, 15.0)
 _NODE_RATE = (100, 2.0)
 
@@ -41,8 +41,8 @@ class Drop(NamedTuple):
 def decode(direction: str, key: bytes) -> tuple[str, Drop]:
     """Decodes a key of an nftables set of drops into the name of the pod's network device and the drop.
 
-    The key has the device's name in 16 bytes, the peer's address, and the protocol and the port in 4 bytes
-    each.
+    The key consists of the device's name (16 bytes), the peer's IP address (4 or 16), the protocol (1) and
+    the port (2). The protocol and the port are each followed by padding, up to 4 bytes.
     """
     device = key[:16].rstrip(b"\0").decode()
     peer = str(ip_address(key[16:-8]))

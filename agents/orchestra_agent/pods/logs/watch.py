@@ -9,8 +9,8 @@ from pathlib import Path
 
 from orchestra_agent.node.folder_watch import FolderWatch
 
-# The polling interval, which doubles up to the maximum while nothing is written. Polling is needed because
-# inotify may be unavailable, and because the caller has to check regularly whether the container has exited.
+# The polling interval, which doubles up to the maximum while nothing is written. Even with inotify, `wait`
+# returns after this interval, so that the caller can check whether the container has exited.
 _RECHECK_S = 0.01
 _RECHECK_MAX_S = 0.25
 
@@ -23,7 +23,7 @@ class LogWatch:
         self._recheck_s = _RECHECK_S
         self._watch: FolderWatch | None = None
         with contextlib.suppress(OSError):
-            # Each user has a limited number of inotify instances. Without one, `wait` relies on polling.
+            # This fails if the user's limit of inotify instances is reached. `wait` then relies on polling.
             # With `writes`, the callback also runs after each write to a file in the directory.
             self._watch = FolderWatch(directory, self._event.set, writes=True)
 

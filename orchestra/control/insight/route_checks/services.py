@@ -7,15 +7,16 @@ only to find the cause of a fault. The `SocketCache` has the ports on which pods
 nodes' agents.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
-progress), IDLE (inactive on purpose) or WELL. A pod's `Health` uses these states too. A BUSY observation is
-"minor" if it is harmless or will probably go away, and is then shown only to a user who asks about that
-object. An observation also has the RBAC permissions that a user needs to see it, and `listing` returns the
-permission to list a kind. For GRACE_NS after a change, something that is missing counts as in progress, and
-not as a fault.
+progress), IDLE (inactive on purpose) or WELL. `health.of_pod` also uses these states, for a pod. A BUSY
+observation is "minor" if it is harmless or will probably go away. `orchestra why` shows minor observations,
+but `orchestra doctor` does not. An observation also has the RBAC permissions that a user needs to see it, and
+`listing` returns the permission to list a kind. For GRACE_NS after a change, something that is missing counts
+as in progress, and not as a fault.
 
-A workload "sleeps" if Orchestra has scaled it to zero because it was unused. The next connection then scales
-it up again, to its `waking_replicas`. "The proxy" is the nodes' HTTP proxy for Ingresses and Gateways. A
-"route" is an Ingress, an HTTPRoute or a GRPCRoute, and the "backend" of one of its rules is a Service's port.
+Unlike Kubernetes, Orchestra can scale an unused workload to zero until the next connection. The workload then
+"sleeps". `waking_replicas` returns the replica count that it will get back, or 0 if it is not asleep. "The
+proxy" is the nodes' HTTP proxy for Ingresses and Gateways. A "route" is an Ingress, an HTTPRoute or a
+GRPCRoute, and the "backend" of one of its rules is a Service's port.
 """
 
 from collections.abc import Iterator, Sequence
@@ -113,6 +114,7 @@ class ServiceChecks:
 
     def __init__(self, sources: InsightSources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
+        # `hub` is the server to which the node agents connect. Only its informers are used here.
         self._informers = sources.hub.informers
         self._sockets = sockets
         self._policies = ProxyPolicies(sources)
@@ -135,11 +137,11 @@ class ServiceChecks:
         namespace = service.metadata.namespace
         pods = []
         if service.spec.selector and service.spec.type != "ExternalName":
-            # `selections` is an index of the pods that each label selector matches.
+            # Look up the names of the matching pods in an index.
             names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
             for name in list(islice(names, _PODS_MAX)):
-                # Lets other tasks run if the time budget of this event loop iteration is spent.
-                # `for_response` selects a budget that is not shared with the controllers.
+                # Yields to the event loop if this iteration has run long. With `for_response`, the task has
+                # the priority of a response to an API call, and does not queue behind the controllers.
                 await yield_if_due(for_response=True)
                 if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
                     pods.append((pod, health.of_pod(pod, self._now_ns)))
@@ -161,7 +163,7 @@ class ServiceChecks:
         is_auxiliary = service.spec.clusterIP == "None" or bool(service.metadata.ownerReferences)
 
         # Cause.SELECTOR means that the selector matches no pod, and Cause.TARGET_PORT that ready pods do not
-        # serve the targetPort. `is_problem` is true for BAD, and for BUSY unless it is minor.
+        # serve the targetPort. `is_problem` means that the state is BAD, or BUSY and not minor.
         def downgrade(each: Observation) -> Observation:
             is_optional = (each.cause is Cause.SELECTOR and not is_exposed) or (
                 each.cause is Cause.TARGET_PORT and (has_working_port or service.spec.clusterIP == "None")
@@ -178,7 +180,8 @@ class ServiceChecks:
         if (result := self._backends.get((backend, is_proxied))) is None:
             found = await self._check_backend(backend, is_proxied)
             if found.cause is Cause.SCALED_TO_ZERO:
-                # It may be intended, but the route answers 503.
+                # A Service without pods is only IDLE. As a route's backend it gets a warning, because the
+                # route's requests fail with 503.
                 found = replace(found, state=pb.BUSY)
             result = replace(
                 found,
@@ -210,7 +213,7 @@ class ServiceChecks:
             return Observation(
                 pb.WELL, f"It is another name for {service.spec.externalName}, which is not checked."
             )
-        # This is true only for the Service kube-dns.
+        # Orchestra runs a DNS server on each node, so by default the Service kube-dns has no pods.
         if is_served_by_nodes(service):
             return Observation(pb.WELL, "It needs no endpoints: each node's own DNS server answers for it.")
         endpoints = await self._endpoints_of(service)
@@ -361,7 +364,7 @@ class ServiceChecks:
         # `candidates` may include workloads that do not match, so the selector is checked again below.
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
-            # `each.workload` is the object's Kind, such as DEPLOYMENT. This check only narrows its type.
+            # `workload` is the object's Kind, or None for a non-workload, which this index never holds.
             if not each.workload:
                 continue
             found = self._informers.find(

@@ -12,10 +12,10 @@ updated as pods come and go. The terms:
 - A "scope" is the label selector and the namespaces of an affinity term or a spread constraint.
 - A "group" is a set of placed pods that no rule can tell apart.
 - A "counter" counts, for each domain, the pods of all groups that match one PodQuery.
-- "Tags" are index keys, such as `(namespace,)` or `(namespace, label key, label value)`. A group can match a
-  query only if the two share a tag.
-- The "work budget" keeps a long count from blocking the event loop. When it is used up, DecisionPaused is
-  raised. The scheduler then yields to the loop and repeats the call, which continues the count.
+- "Tags" are the dictionary keys under which groups and queries are indexed, such as `(namespace,)` or
+  `(namespace, label key, label value)`. A group is tested against a query only if the two share a tag.
+- The "work budget" is the CPU time that the scheduler may use before it yields to the event loop. When it
+  runs out, `spend` raises DecisionPaused. The scheduler repeats the call later, which continues the count.
 
 A group and a counter are linked through their tags when either is created. Placing a pod therefore costs one
 step for each counter that counts it, and a new counter costs one step for each node of its groups.
@@ -134,8 +134,8 @@ class DomainCounter:
         # The nodes of each domain, and under None the nodes that are in no domain.
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
-            # Groups all nodes by their result of `domain_of`, and caches that under `self.key`.
-            self._domains = self._nodes.partition(self.key, self.domain_of)
+            # This cannot use `domains` as below, because EACH_ZONE is not a real node label.
+            self._domains = self._nodes.partition(key=self.key, class_of=self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
         self.is_stale = False
@@ -243,7 +243,7 @@ class TopologyIndex:
     def domains_changed(self) -> None:
         """Invalidates the domains because a node was added, removed or relabeled.
 
-        The caller must subtract the node's pods under the old labels, and add them again after this call.
+        To relabel a node, remove its pods with `count`, change its labels, call this, and add the pods again.
         """
         self.drop_partial_counters()
         for counter in self._counters.values():
@@ -252,8 +252,8 @@ class TopologyIndex:
     def drop_partial_counters(self) -> None:
         """Drops the counters that cover only some nodes.
 
-        Such a counter covers the nodes that a pod's constraints allow. After a node's labels or taints have
-        changed, these may be different nodes, so the counter may never be requested again.
+        Their `within` is the set of nodes that some pod is allowed to run on. A change of a node's labels or
+        taints can change that set. The counter for the old set would then be kept up to date for nothing.
         """
         for query, key, within in list(self._counters):
             if within != ALL_NODES:
@@ -305,10 +305,11 @@ class TopologyIndex:
             del counter.groups[group]
 
     def without_unread_labels(self, shape: PodShape) -> PodShape:
-        """Returns the shape with only the labels that can currently affect which nodes its pod fits.
+        """Returns the shape without the labels that cannot currently affect which nodes its pod fits.
 
-        Those are the labels that its own required rules select by, or a placed pod's required anti-affinity.
-        The pods of a StatefulSet or an indexed Job differ in name or index labels, yet fit the same nodes.
+        A label is kept if its key is in the selector of one of the pod's own required rules, or of a placed
+        pod's required anti-affinity term. So pods that differ only in other labels, as those of a StatefulSet
+        usually do, get equal shapes, and callers can reuse one result for all of them.
         """
         rules: list[AffinityTerm | SpreadConstraint] = [*shape.rules.terms, *shape.rules.spreads]
         own_keys = {
@@ -353,7 +354,7 @@ class TopologyIndex:
                 group.counters[counter] = counter.groups[group] = None
                 for node, count in group.counts.items():
                     counter.add(node, count)
-            # The estimated cost: a fixed part for matching the group, and a part for each of its nodes.
+            # The estimated microseconds: 8 for matching the group, and a half for each of its nodes.
             self._nodes.work_budget.spend(8 + len(group.counts) // 2)
         if counter.is_stale:
             counter.refresh()
@@ -361,7 +362,7 @@ class TopologyIndex:
 
     @property
     def has_terms(self) -> bool:
-        """Whether any placed pod has an affinity or anti-affinity term that can select a pod."""
+        """Whether any placed pod has an affinity or anti-affinity term with a non-null label selector."""
         return bool(self._term_index.by_tag)
 
     def terms_matching(self, shape: PodShape, *, is_required: bool | None = None) -> Iterator[AffinityTerm]:
@@ -369,8 +370,8 @@ class TopologyIndex:
 
         `is_required` restricts them to required (True) or preferred (False) terms.
         """
-        # To test whether a pod would fit if pod affinity did not count, the scheduler uses a copy of its
-        # shape in the fake namespace NO_NAMESPACE. No term may select that copy.
+        # NO_NAMESPACE is an invalid namespace name. The scheduler gives it to a copy of a shape to ask "would
+        # this pod fit if there were no inter-pod affinity?", so no term may select such a shape.
         if self.has_terms and shape.namespace != NO_NAMESPACE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in_scopes(shape, term.scope):

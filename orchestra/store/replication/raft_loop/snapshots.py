@@ -1,8 +1,8 @@
 """Limits the size of Raft's log: takes snapshots, installs the leader's, and trims the entries in memory.
 
 A *member* is one replica of the cluster's key-value store, and `SnapshotTaker` runs as its background task.
-It captures the "machine", the key-value state machine, in an instant by copying references. The event loop
-encodes that state chunk by chunk between other work, and a thread writes the chunks. The two newest
+The "machine" is the key-value state machine. A snapshot starts from a copy-on-write copy of its state. The
+event loop encodes that copy chunk by chunk between other work, and a thread writes the chunks. The two newest
 snapshots (KEPT_SNAPSHOTS) stay on disk, and old log files are removed only once there are two.
 
 The Raft loop (`driver.py`) calls `SnapshotReceiver` and `LogTrimmer`. A "mark" is a snapshot's metadata: the
@@ -28,17 +28,18 @@ from orchestra.store.replication.storage.io_thread import IoThread
 
 log = get_logger("cluster.snapshots")
 
-# A snapshot is due when the log has grown by twice the size of the last snapshot. That threshold is capped at
-# this value, because a starting member holds both in memory, but it is never less than one snapshot's size.
+# A snapshot is due when the log has grown by twice the size of the last snapshot, or by this much if that is
+# less. The cap saves memory at startup, when both are loaded. If the last snapshot is itself larger than the
+# cap, the log has to grow by that snapshot's size.
 _LARGE_LOG_BYTES = 256 * 1024 * 1024
 # The number of entries triggers a snapshot only when there is at least one new entry for this many bytes of
 # the last snapshot. That limits the cost of snapshots per entry, however small the entries are.
 _SNAPSHOT_BYTES_PER_ENTRY = 1024
-# How long `replace_files` waits after a snapshot has failed. Each attempt fills the disk for a moment.
+# How long `replace_files` waits to retry a snapshot. On a full disk, each try uses up the remaining space.
 _REPLACE_RETRY_SECONDS = 60.0
 
-# The log in memory is trimmed in "steps": runs of consecutive entries that are dropped together. The part
-# that is normally kept consists of this many steps.
+# The log in memory is divided into "steps": batches of consecutive entries that are dropped together. Each
+# step holds about 1/_STEPS of the entries that are normally kept.
 _STEPS = 8
 # The memory that an entry is assumed to need besides its data.
 _ENTRY_OVERHEAD_BYTES = 200
@@ -81,8 +82,8 @@ class SnapshotTaker:
         self._stopping = False
         # The log index of the last snapshot that was attempted or installed.
         self._last_snapshot_index = directory.mark.index
-        # The write-ahead log's (the journal's) count of appended bytes at that moment. The count begins at 0
-        # in each process, so this starts negative, by the size of the entries that were already on disk.
+        # The value of `journal.appended_bytes` at that snapshot. That counter restarts at 0 in each process.
+        # A negative initial value makes `log_bytes` include the entries that were on disk at startup.
         self._appended_bytes_at_snapshot = -directory.log_bytes
 
     @property
@@ -123,19 +124,19 @@ class SnapshotTaker:
             if not self._due.is_set():
                 self._attempt_finished.set()
 
-    async def replace_files(self, write: Callable[[], Awaitable[None]]) -> None:
+    async def replace_files(self, make_dummy_write: Callable[[], Awaitable[None]]) -> None:
         """Replaces every log file and snapshot, so that none holds old values that the store has dropped.
 
         The store drops the old values of keys in a compaction, as etcd does. The control plane then uses this
         to get rid of Secrets that were stored unencrypted. While the disk is full, this keeps retrying.
 
-        `write` has to make a dummy write to the store. It is called before each snapshot, because a snapshot
-        can only be taken if the log has grown since the previous one.
+        `make_dummy_write` must add an entry to the Raft log; its content does not matter. It is called before
+        each snapshot, because a snapshot can only be taken if the log has grown since the previous one.
         """
         # Later entries go into a new log file, so that the current one can be removed.
         await self._log_io.run(self._directory.journal.end_segment)
         for _ in range(KEPT_SNAPSHOTS):
-            await write()
+            await make_dummy_write()
             mark, _ = self._applied_state()
             while True:
                 self._attempt_finished.clear()
@@ -220,7 +221,8 @@ class SnapshotReceiver:
 
         `hard_state` is the Raft state that must be durable, such as the current term and the vote.
         """
-        # The new machine shares unchanged values with the old one, so that memory use does not double.
+        # `keys` returns the keys with their values. The new machine reuses the unchanged values, so that
+        # memory use does not double.
         old_keys = old.keys()
         writer, self._writer = self._writer, None
         assert writer is not None
@@ -291,9 +293,9 @@ class LogTrimmer:
 
         `catch_up_state` returns the last index that all healthy followers have, and the size of a snapshot in
         bytes. A follower is healthy if the leader has recently heard from it, and its disk accepts writes.
-        Entries that such a follower lacks are kept even beyond `_kept_bytes_max`, until they are as large as
-        a snapshot. Otherwise the entries written during the transfer of a large snapshot could be dropped
-        before the follower gets them, and it would need one snapshot after another.
+        Entries that such a follower lacks are kept even beyond `_kept_bytes_max`, up to a total of that
+        snapshot size (at most _CATCH_UP_BYTES_MAX). Otherwise the entries written during the transfer of a
+        large snapshot could be dropped before the follower gets them, and it would need another snapshot.
         """
         trim_index = 0
         for _ in range(min(len(self._step_ends), _STEPS_AT_ONCE)):
