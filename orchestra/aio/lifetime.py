@@ -21,7 +21,7 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
     async def run() -> int:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
-        # Sends the periodic keep-alive messages of sd_notify(3) from this loop, if systemd has a watchdog.
+        # If systemd's watchdog is enabled, this makes the loop send it keep-alive messages; see sd_notify(3).
         notify.attach(loop)
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, stop.set)
@@ -30,7 +30,7 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
             loop.add_reader(0, _read_stdin, loop, stop)
         return await main(stop)
 
-    # The cycle collector was turned off to speed up the imports at start-up.
+    # Calls gc.enable(). The program has disabled garbage collection so far, to speed up its imports.
     resume_collections()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(run())

@@ -1,4 +1,4 @@
-"""Serves the metrics of a master or a node agent to Prometheus, in its text format.
+"""Serves the metrics of a control plane server or a node agent to Prometheus, in its text format.
 
 This module is imported only when metrics are needed. The library prometheus-client is not used because it
 adds 3 to 4 MB to an agent, which idles at 42 MB and has a memory budget of 45 MB.
@@ -103,7 +103,8 @@ async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> 
     at most ten seconds.
     Raises: OrchestraError if it cannot listen on the address, UsageError for an invalid one.
     """
-    host, _, port = check_address(listen).rpartition(":")
+    check_address(listen)
+    host, _, port = listen.rpartition(":")
     scrapes = asyncio.Semaphore(_SCRAPES_MAX)
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -144,7 +145,7 @@ async def _build_response(head: bytes, read: Callable[[], Awaitable[Metrics]]) -
             content_type = "text/plain"
             body = f"{error}\n"
         except Exception as error:  # noqa: BLE001 - a failed scrape must not look like a stopped server
-            log.error("cannot collect metrics", error)
+            log.error("cannot collect metrics", cause=error)
             status = "500 Internal Server Error"
             content_type = "text/plain"
             body = "see the log\n"

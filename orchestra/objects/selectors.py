@@ -1,8 +1,8 @@
 """Parses and evaluates label selectors.
 
 A `Selector` is made from text (`app=web,tier in (a,b)`), from a LabelSelector message, or from a map of
-labels. The APIs, the controllers, the scheduler and the command line all use it. For convenience, the module
-also re-exports the field selectors of `field_selectors`.
+labels. The API server, the controllers, the scheduler and the command line all use it. For convenience, the
+module also re-exports the field selectors of `field_selectors`.
 """
 
 import re
@@ -34,9 +34,9 @@ __all__ = [
 SELECTOR_LENGTH_MAX: Final = 32_768
 # Parsing a selector with more requirements would block the API server's event loop for too long.
 REQUIREMENTS_MAX: Final = 2000
-# A longer selector is not cached, because its requirements can take a megabyte.
+# A longer selector text is not cached, because its parsed form can take a megabyte of memory.
 _CACHED_LENGTH_MAX: Final = 1024
-# A selector with more requirements and values than this is indexed by label key.
+# A selector gets an `_Index` if its number of requirements plus its number of values exceeds this.
 _UNINDEXED_SIZE_MAX: Final = 32
 
 IN: Final = "In"
@@ -142,7 +142,7 @@ class Selector:
     """A label selector. Labels match if they meet every requirement. str() is the canonical text."""
 
     requirements: tuple[Requirement, ...] = ()
-    # If True, the selector never matches, whatever the labels are, like Kubernetes' nil selector.
+    # If True, the selector matches no labels at all. It stands for a LabelSelector field that is unset.
     nothing: bool = False
     _index: _Index | None = field(default=None, init=False, compare=False, repr=False)
 

@@ -1,8 +1,8 @@
 """Encodes the responses of etcd's KV and Watch services directly in protobuf's wire format.
 
-Encoded messages can be concatenated field by field. So an event or a key-value pair is encoded once, cached,
-and reused in the responses of all watches and reads that return it. `header.py` encodes the header, which the
-callers put in front. A cache that exceeds its size is emptied completely.
+An encoded protobuf message is the concatenation of its encoded fields. So an event or a key-value pair is
+encoded once, cached, and reused in all responses that contain it. Callers prepend the response's `header`
+field, which `header.py` encodes. A cache that exceeds its size is emptied completely.
 
 The imported `kv_message`, `fill_range` and `fill_txn` copy the store's results into ordinary protobuf
 messages, which are then serialized in the usual way.
@@ -17,8 +17,7 @@ from orchestra.pb import etcd_kv_pb2 as kv_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.model import Event, EventType, KeyValue, PutResult, RangeResult, TxnResult
 
-# Watch responses are split at this size where possible. It is etcd's limit for a request plus gRPC's
-# overhead.
+# Watch responses are split at this size where possible. It is the size at which etcd fragments its own.
 RESPONSE_BYTES: Final = 2 * 1024 * 1024
 # The size limit of each cache.
 _CACHE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -88,11 +87,12 @@ class EventEncoder:
     ) -> Iterator[EventChunk]:
         """Encodes a batch of events in chunks of about RESPONSE_BYTES.
 
-        The events of one revision stay in one chunk, unless `within_revision` is set.
+        The events of one revision stay in one chunk, unless `within_revision` allows a split between them.
         """
         if len(events) == 1:
-            # True is `is_last`, which is passed by position because this runs for each event of each watch.
-            yield EventChunk(self.encoded(events[0], prev_kv), events[0].kv.mod_revision, True)
+            # `is_last` is passed by position, since a keyword argument is slower and this is a hot path.
+            is_last = True
+            yield EventChunk(self.encoded(events[0], prev_kv), events[0].kv.mod_revision, is_last)
             return
         gathered: list[bytes] = []
         size = 0
@@ -122,7 +122,7 @@ class KeyValueEncoder:
     def encoded_range(self, result: RangeResult, *, use_cache: bool) -> bytes:
         """Returns an encoded RangeResponse without its header.
 
-        It may run in another thread only if `use_cache` is False.
+        The cache is not thread-safe, so a call from a worker thread must pass `use_cache=False`.
         """
         kvs = result.kvs
         if (

@@ -23,16 +23,16 @@ def run_master_command(session: Session) -> int:
     # start. It has to run before another module imports that package.
     import_x509()
     # `sources` merges the command line, the environment and the file. `config` turns the flags into settings
-    # with `settings_of`. On SIGHUP it updates those of the RELOADABLE flags; the others need a restart.
+    # with `settings_of`. SIGHUP applies changes to the flags in RELOADABLE; other flags need a restart.
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.master.run import run_master
 
-    # `config.live.value` has the current settings, and its `etcd` the addresses of an external etcd cluster.
-    if not config.live.value.etcd:
-        # This is the built-in store. `run_master` would import it too, but imports are faster here: Python's
-        # cycle collector is off during start-up, until `run_until_stopped` turns it on.
+    initial_settings = config.live.value
+    if not initial_settings.etcd:
+        # Without an external etcd, the master needs its embedded store. Import that now, because imports are
+        # faster while garbage collection is disabled, which it is until `run_until_stopped`.
         import orchestra.master.embedded_backend  # noqa: F401
 
     async def main(stop: asyncio.Event) -> int:

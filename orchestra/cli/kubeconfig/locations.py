@@ -1,6 +1,6 @@
 """Finds the kubeconfig files that kubectl reads.
 
-Keep its imports few: `orchestra up`, which runs a local cluster, imports this module each time it starts.
+Keep this module's imports few: they add to the start-up time of the command `orchestra up`.
 """
 
 import contextlib
@@ -25,7 +25,7 @@ def default_path(environment: Mapping[str, str]) -> str:
 
 
 def paths_with_orchestra_entries(environment: Mapping[str, str]) -> list[str]:
-    """Returns those of the files in KUBECONFIG and ~/.kube/config that may have entries from Orchestra."""
+    """Returns those of the files in KUBECONFIG and ~/.kube/config whose text contains MARK_NAME."""
     found = []
     for path in dict.fromkeys((*_named_paths(environment), *_named_paths({}))):
         expanded = os.path.expanduser(path)

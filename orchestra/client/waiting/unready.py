@@ -114,7 +114,7 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     """
     kind = kind_of(obj)
     metadata = obj.metadata
-    # `keeps_pods` is true for the workloads that keep a number of pods running, such as Deployments.
+    # Of the other kinds, only workloads with long-running pods are explained, such as Deployments.
     if kind not in (POD, JOB) and not keeps_pods(kind):
         return []
     try:
@@ -140,7 +140,7 @@ async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[
     pods = await pods_of(client, obj)
     if kind_of(obj) is JOB:
         return [pod for pod in pods if pod.status.phase != "Succeeded"]
-    # A kind's `message` is the protobuf class of its objects.
+    # `DEPLOYMENT.message` is the protobuf class Deployment.
     if not isinstance(obj, DEPLOYMENT.message):
         return pods
     sets = await client.list(

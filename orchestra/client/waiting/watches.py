@@ -1,7 +1,6 @@
 """Watches an object, or all objects of a kind, until a condition holds.
 
-These are the basic loops of the benchmarks, and of commands that wait, such as `orchestra wait`,
-`orchestra delete` and `orchestra up` (which runs a cluster and an application on this machine).
+Commands that wait, such as `orchestra wait` and `orchestra delete`, use these functions.
 """
 
 import asyncio
@@ -35,6 +34,7 @@ async def object_changes(
                     if event.obj is not None:
                         yield None if event.type == "DELETED" else event.obj
         except Expired:
+            # The revision is too old to watch from (410 Gone), so list again.
             continue
 
 
@@ -77,9 +77,9 @@ async def watch_objects_until(
     labels: str = "",
     fields: str = "",
 ) -> None:
-    """Watches a kind until the predicate `enough` is true for its objects, which it gets by `namespace/name`.
+    """Watches a kind until `enough(objects)` is true. The keys of `objects` are "namespace/name".
 
-    It restarts the watch after the loss of an API server, and raises TimeoutError after `seconds`.
+    It restarts the watch if the API server becomes unavailable, and raises TimeoutError after `seconds`.
     """
     backoff = Backoff(initial_ms=20, limit_ms=500)
     async with asyncio.timeout(seconds):
@@ -90,7 +90,7 @@ async def watch_objects_until(
                     kind, namespace, labels=labels, fields=fields, bookmarks=True
                 ):
                     if event.obj is None:
-                        # A bookmark: all events of a revision were received.
+                        # A bookmark event: `objects` is now complete as of the bookmark's resourceVersion.
                         if enough(objects):
                             return
                         continue

@@ -49,23 +49,23 @@ class AgentSession:
         self.node = register.name
         # The id of the agent's process. A restarted agent has a new one.
         self.instance = register.instance
-        # An id that stays the same when the agent restarts, unless its data directory changes or the machine
-        # reboots.
+        # The id of the agent's data directory, joined with the machine's boot ID. A restarted agent has the
+        # same value, which tells it apart from another agent that uses the same node name.
         self.data_directory_id = data_directory_id(register)
-        # Whether the spawner will call the master if the agent crashes, to confirm that the pods still run.
-        # If so, the master waits briefly for that call before it counts the node as lost.
+        # Whether the node's spawner promises an RPC to the leader if the agent crashes, to report that the
+        # pods still run. If so, the leader waits briefly for that RPC before it considers the node lost.
         self.attended = register.attended
         # The next five flags say which features the agent supports; older releases lack some of them.
         # Commands to list, pull and remove images.
         self.has_images = register.HasField("images")
-        # FollowLoads, with which the leader subscribes to the usage of autoscaled pods.
+        # The message FollowLoads, which asks for the resource usage of pods of HorizontalPodAutoscalers.
         self.follows_loads = register.follows_loads
         # Requests for the node's own log files.
         self.serves_node_logs = register.serves_node_logs
-        # The message NodeResources, which tells the agent its Node's extended resources, and the directories
-        # in which StorageClasses create volumes. Only agents that support it set `disk_free_bytes`.
+        # The message NodeResources, which lists the Node's extended resources, and the directories whose free
+        # disk space the agent should report. Only agents that support it set `disk_free_bytes`.
         self.follows_resources = register.HasField("disk_free_bytes")
-        # The longer heartbeat and ping intervals of large clusters.
+        # A slower "pace": the longer intervals between heartbeats and between pings that large clusters use.
         self.follows_pace = register.follows_pace
         # Signs the ServiceAccount token that is sent along with a new pod. The default produces no token.
         self.sign_pod_token: PodTokenSigner = no_token
@@ -96,14 +96,14 @@ class AgentSession:
         self.is_replaced = False
         # The last heartbeat, which carries the node's resource usage.
         self.heartbeat: agent.Heartbeat | None = None
-        # Whether the agent has applied the initial snapshot: all objects that it needs, as of its connecting.
+        # Whether the agent has applied the objects that it was sent at the start of the session.
         self.synced = False
         # The masters' addresses, and the heartbeat and ping intervals, that the agent was last sent.
         self.masters: tuple[str, ...] = ()
         self.pace = SMALL_CLUSTER_PACE
-        # The id and the digest of the last Receipt message to the agent. A Receipt confirms that the agent's
-        # pod reports are stored, and that it was sent the current version of each of its pods. A later leader
-        # that finds the same versions need not send those pods again.
+        # The id and the digest of the last Receipt message to the agent. A Receipt tells the agent that it is
+        # up to date: its pod reports are stored, and it has been sent the latest version of each of its pods.
+        # After a change of leader, this avoids resending pods that have not changed.
         self.receipt = 0, b""
         # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""
@@ -111,10 +111,10 @@ class AgentSession:
         # restart was announced), and whether the spawner will confirm meanwhile that the pods keep running.
         self.restarting_seconds: int | None = None
         self.spawner_calls = False
-        # Other agent processes that were refused because this session has their node's name: the monotonic
-        # time of the first attempt in nanoseconds, by their `instance`.
+        # Other agent processes that tried to register under this node's name, and were refused. It maps each
+        # one's `instance` to the monotonic time of its first attempt, in nanoseconds.
         self.competing_instances: dict[str, int] = {}
-        # Set when the agent has answered the last request to test its connectivity to every master.
+        # The leader can ask the agent to try connecting to every master. The agent's answer sets this event.
         self.has_tried_masters: asyncio.Event | None = None
         self._is_over = False
         self._ended: asyncio.Event | None = None
@@ -139,8 +139,8 @@ class AgentSession:
         try:
             await self.tasks.stop()
         finally:
-            # The tasks refer back to this session. A master rarely runs the cycle collector on old objects,
-            # so the reference cycle is broken here.
+            # The tasks refer back to this session. Break that reference cycle, because a master exempts
+            # long-lived objects from garbage collection with gc.freeze().
             for task in self.tasks.status():
                 self.tasks.forget(task.name)
 

@@ -81,17 +81,16 @@ class ListedStorage(VolumeCaches):
     def needs(self, view: ClusterView, pod: core.Pod) -> tuple[str, Sequence[tuple[frozenset[str], str]]]:
         """Returns the constraints that a pod's claims put on its node.
 
-        The first result is the reason if they rule out all nodes, or "". The second has, for each constraint,
-        the nodes that satisfy it and the message for all other nodes.
+        The result is (obstacle, constraints). The obstacle is the reason why no node can work, or "". Each
+        constraint is a pair: the nodes that satisfy it, and the reason to report for any other node.
         """
         with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
-        # `needs.refused` has an entry for each disk that has too little free space for the claims. NO_SPACE
-        # is the text for that problem in the message of the pod's condition PodScheduled.
-        if NO_SPACE in unscheduled_message(pod) and not needs.refused:
-            # The real scheduler has found too little space, and this simulation has not. Report the
-            # scheduler's result, because it knows more: the nodes send it the measured free space of their
-            # volume directories, and that is not stored in any API object.
+        # NO_SPACE is the real scheduler's text for a lack of disk space, in the pod's PodScheduled condition.
+        simulation_lacks_space = bool(needs.refused)
+        if NO_SPACE in unscheduled_message(pod) and not simulation_lacks_space:
+            # Report the real scheduler's result, because it knows more: the nodes send it measurements of
+            # their free disk space, which are not stored in any API object.
             return (
                 needs.obstacle or "the scheduler has measured too little free space for its claims",
                 needs.nodes,
@@ -120,7 +119,7 @@ class ListedStorage(VolumeCaches):
     def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
         """Returns the node that has the data of each of a pod's claims, by the claim's name.
 
-        It covers only the volumes that Orchestra has provisioned, since only these can move to another node.
+        Orchestra can move the volumes of its built-in provisioner between nodes. Only those are included.
         """
         claims = (self.claims.get(pod.metadata.namespace, name) for name in volumes.claim_names(pod))
         bound = {claim.metadata.name: self.volume_of(claim) for claim in claims if claim is not None}

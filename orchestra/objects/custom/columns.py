@@ -29,10 +29,10 @@ Column = apiextensions.CustomResourceColumnDefinition
 # A column with a longer JSONPath stays empty. Columns after the first COLUMNS_MAX are omitted.
 PATH_CHARS_MAX: Final = 1024
 COLUMNS_MAX: Final = 256
-# These limit the JSONPath searches of one row, in steps (visits of one value). A row gets _STEPS_PER_COLUMN
-# for each column. It also gets four for each byte of the object, but at most _STEPS_MAX of those.
-_STEPS_PER_COLUMN: Final = 16
-_STEPS_MAX: Final = 50_000
+# These limit how many JSON values the JSONPath searches of one row may visit in total: _VISITS_PER_COLUMN for
+# each column, plus an allowance that grows with the object's size, up to _SIZE_VISITS_MAX.
+_VISITS_PER_COLUMN: Final = 16
+_SIZE_VISITS_MAX: Final = 50_000
 # Once a row's text exceeds the size of its object by this much, the remaining cells stay empty.
 _ROW_CHARS_MAX: Final = 64 << 10
 _AGE: Final = Column(
@@ -46,8 +46,7 @@ class Columns:
     def __init__(self, columns: Sequence[Column]) -> None:
         columns = (columns or [_AGE])[:COLUMNS_MAX]
         self._columns = [(column.type, _parse_path(column.jsonPath)) for column in columns]
-        # Converting managedFields would be most of the cost of a row, so it is skipped unless a column needs
-        # it.
+        # Converting managedFields to JSON is most of a row's cost, so it is skipped unless a column needs it.
         self._needs_managed_fields = any("managedFields" in column.jsonPath for column in columns)
         name = Column(name="Name", type="string", format="name", description=COLUMN_DOCS["Name"])
         # The Table's `columnDefinitions`.
@@ -65,14 +64,15 @@ class Columns:
 
     def cells(self, obj: "custom.CustomObject", now_ns: int) -> list[Any]:
         """Returns the cells of an object's row. A missing or mistyped value gives None."""
-        # A stored object has its managedFields in a packed form, which `with_expanded_fields` unpacks.
+        # The store keeps managedFields compressed, and `with_expanded_fields` decompresses them.
         served = copy_of(with_expanded_fields(obj) if self._needs_managed_fields else obj)
         if not self._needs_managed_fields:
             served.metadata.ClearField("managedFields")
         # `served_json` converts the protobuf message to a dict, in the JSON form that kube-apiserver returns.
         document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(served)}
         size = obj.ByteSize()
-        search = jsonpath.Search(_STEPS_PER_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))
+        visits_max = _VISITS_PER_COLUMN * len(self._columns) + min(4 * size, _SIZE_VISITS_MAX)
+        search = jsonpath.Search(visits_max)
         cells: list[Any] = [obj.metadata.name]
         characters_left = size + _ROW_CHARS_MAX
         for type_, path in self._columns:

@@ -1,9 +1,11 @@
-"""Rules of Kubernetes that Orchestra's release 0.4.0 did not check, and that only some writes must obey.
+"""Rules of Kubernetes that only "strict" writes of objects must obey.
 
-They apply only to strict writes: all writes through the REST API, and writes of custom objects through
-Orchestra's own gRPC API. Other writes keep the earlier behaviour, on which existing programs rely. The object
-store and the REST API call these functions; a kind's strategy (its module in `orchestra.objects.strategies`)
-supplies the kind's own settings. The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
+Orchestra has a gRPC API besides Kubernetes' REST API. A write is strict if it comes through REST, or if it
+writes a custom object through gRPC. The others, such as a write of a Pod through gRPC, are exempt because
+existing programs rely on release 0.4.0, which did not check these rules.
+
+The object store and the REST API call these functions. `strategy_of(kind)` returns the settings that differ
+between kinds. The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
 """
 
 from collections.abc import Callable, Mapping
@@ -21,8 +23,8 @@ from orchestra.objects.validation.metadata import validate_metadata
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta
 
-# The prefixes of annotations that grant rights or control node agents. A write of a subresource, such as
-# `status`, cannot change them, because its caller may lack the permission to update the object itself.
+# The prefixes of security-sensitive annotations. A write of a subresource, such as `status`, cannot change
+# them, because its caller may lack the permission to update the object itself.
 _PROTECTED_PREFIXES: Final = (
     "orchestra.dev/",
     "kubernetes.io/config.",
@@ -75,7 +77,7 @@ def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
     errors = FieldErrors()
     check_same_name(new, stored)
     if new.resourceVersion not in ("", stored.resourceVersion):
-        # The client's copy is stale. A later step rejects the update with a Conflict.
+        # The client's copy is stale, so the store will reject the update with a Conflict.
         return
     if new.uid and new.uid != stored.uid:
         errors.immutable("metadata.uid", new.uid)
@@ -146,9 +148,9 @@ def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
         return []
     new_errors = FieldErrors()
     old_errors = FieldErrors()
-    # The name cannot change, so its syntax check accepts everything.
-    validate_metadata(new_errors, new.metadata, kind_of(new), lambda name: None)
-    validate_metadata(old_errors, old.metadata, kind_of(old), lambda name: None)
+    # The name cannot have changed, so it is not checked again.
+    validate_metadata(new_errors, new.metadata, kind_of(new), name_check=lambda name: None)
+    validate_metadata(old_errors, old.metadata, kind_of(old), name_check=lambda name: None)
     return [each for each in new_errors.violations if each not in old_errors.violations]
 
 

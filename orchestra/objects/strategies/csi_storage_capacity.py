@@ -28,7 +28,7 @@ class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
         validate_label_selector(errors, obj.nodeTopology, "nodeTopology")
         errors.check("storageClassName", obj.storageClassName, names.dns_subdomain)
         if obj.HasField("capacity"):
-            # This reports an error unless the Quantity's text, `string`, is a valid non-negative amount.
+            # `string` is the amount as text, such as "10Gi". It must be a valid quantity, and not negative.
             errors.quantity("capacity", obj.capacity.string)
 
     def validate_update(
@@ -43,7 +43,7 @@ class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     def warnings(self, obj: storage.CSIStorageCapacity) -> Iterator[Violation]:
         from orchestra.objects.validation.deprecations import WARNING_BY_DEPRECATED_LABEL, expression_warnings
 
-        # Both parts of the selector get a warning for each deprecated node label that they use.
+        # Warn about each deprecated node label in matchExpressions and in matchLabels.
         yield from expression_warnings(obj.nodeTopology.matchExpressions, "nodeTopology")
         for key in sorted(WARNING_BY_DEPRECATED_LABEL.keys() & obj.nodeTopology.matchLabels):
             yield Violation(f"nodeTopology.matchLabels.{key}", WARNING_BY_DEPRECATED_LABEL[key])

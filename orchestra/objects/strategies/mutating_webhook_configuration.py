@@ -1,8 +1,7 @@
-"""The API strategy for MutatingWebhookConfiguration: its rules for writes, and how it is printed.
+"""The API strategy for MutatingWebhookConfiguration: how the API server defaults and validates it.
 
-A MutatingWebhookConfiguration lists admission webhooks that may change objects before they are stored. The
-base class in `strategy.py` documents each attribute and method of a strategy. The API server imports this
-module and uses its variable `STRATEGY`.
+A MutatingWebhookConfiguration lists admission webhooks that may change objects before they are stored.
+The API server imports this module and uses its variable `STRATEGY`. `strategy.py` documents the methods.
 """
 
 from orchestra.objects.strategies.validating_webhook_configuration import WebhooksStrategy

@@ -1,7 +1,7 @@
 """Compares pod templates, ignoring what the server has added to them.
 
 The workload controllers use the comparison to decide whether a template is a new revision. The API server
-calls `forget_copied_requests` when it applies a patch to a template. A release is a version of Orchestra.
+calls `forget_copied_requests` when a user applies a manifest to an existing workload.
 """
 
 from collections.abc import Iterator
@@ -20,12 +20,13 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
     """
     if one.spec == other.spec and bare_template(one) == bare_template(other):
         return True
-    # Unlike `==`, `same` treats an unset field and its zero value as equal wherever Kubernetes does.
+    # Unlike `==`, `same` treats an unset field as equal to 0, "" or false, unless Kubernetes tells them
+    # apart.
     return same(comparable_pod(one), comparable_pod(other))
 
 
 def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:
-    """Returns the template as a pod with all defaults, regardless of which release has stored it."""
+    """Returns the template as a pod, with the current defaults filled in."""
     bare = bare_template(template)
     pod = core.Pod(metadata=bare.metadata, spec=bare.spec)
     set_pod_defaults(pod)
@@ -46,10 +47,12 @@ def forget_copied_requests(
 ) -> None:
     """Removes from `new` the resource requests that were copied from limits, if those limits now change.
 
-    Earlier releases copied limits into missing requests when they stored a template. Such a copy would
-    prevent lowering the limit, and would not follow when the limit is raised. `stated` is the template in the
-    manifest that the user applies, `old` is the stored template, and `new` is the result of merging the two.
-    A request counts as a copy if it equals the limit in `old`, and `stated` does not set it.
+    Earlier releases of Orchestra copied limits into missing requests when they stored a template. Such a
+    request would prevent lowering the limit, and would keep its old value when the limit is raised.
+
+    `stated` is the template in the manifest that the user applies, `old` is the stored template, and `new` is
+    the result of merging the two. A request counts as a copy if it equals the limit in `old`, and `stated`
+    does not set it.
     """
     before = {container.name: container.resources for container in _containers(old)}
     written = {container.name: container.resources for container in _containers(stated)}

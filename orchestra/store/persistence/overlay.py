@@ -1,8 +1,7 @@
 """A `Disk` that never writes, for taking a backup from the data directory of a stopped master.
 
 A master is a control-plane server. `Disk` is the interface through which its store accesses files, and
-`SystemDisk` is the implementation that uses the real file systems. A disk counts the bytes of all writes to
-its files in `bytes_written`.
+`SystemDisk` is the implementation that uses the real file systems.
 """
 
 import errno
@@ -16,8 +15,8 @@ from orchestra.store.persistence.disk import Lock, SystemDisk, WritableFile
 class OverlayDisk(SystemDisk):
     """Reads the real file systems but keeps all changes in memory, like an overlay file system.
 
-    The normal start-up code can then open and repair a data directory without changing it, even if it is
-    mounted read-only. Each changed file is held in memory completely.
+    The store's start-up code writes to the data directory, for example to recover from a crash. With this
+    disk, it works even on a read-only mount. Each changed file is held in memory completely.
     """
 
     def __init__(self) -> None:

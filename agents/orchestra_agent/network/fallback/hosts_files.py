@@ -1,8 +1,9 @@
 """Keeps the names of Services up to date in the /etc/hosts of running pods, as a replacement for cluster DNS.
 
 This applies to pods that share the machine's network because the node cannot give them addresses of their
-own. Cluster IPs do not work there, so `LoopbackServices` serves each Service at a loopback address, and
-provides these names and addresses. `loader.py` creates the node's one `HostsFiles`.
+own. Cluster IPs do not work there, so `LoopbackServices` proxies each Service at a loopback address. This
+module maps the Service's name to that address. The node agent has one `HostsFiles`, which `loader.py`
+creates.
 """
 
 import asyncio
@@ -25,8 +26,8 @@ _BATCH_WAIT_S: Final = 0.1
 class HostsFiles:
     """Rewrites the /etc/hosts of the node's pods whenever the names of Services change.
 
-    `open_file` takes a pod's uid and a path inside the pod. It returns a file descriptor, or None if the pod
-    has no private copy of that file. `domain` returns the cluster's DNS domain.
+    `open_file` takes a pod's uid and a path inside the pod. It returns a file descriptor, or None if the
+    container runtime has not generated that file for the pod. `domain` returns the cluster's DNS domain.
     """
 
     def __init__(
@@ -58,7 +59,7 @@ class HostsFiles:
             descriptor = await self._open_file(meta.uid, "/etc/hosts") if wants_service_names(pod) else None
             if descriptor is None:
                 return
-            with open(descriptor, "r+b") as file:  # noqa: ASYNC230 - the file is in memory
+            with open(descriptor, "r+b") as file:  # noqa: ASYNC230 - the file is on a tmpfs
                 before = file.read(_FILE_BYTES_MAX).decode("latin-1")
                 after = with_service_names(before, self._services.names(), meta.namespace, self._domain())
                 if after != before:

@@ -44,17 +44,18 @@ def count_local_endpoints(slices: Collection[discovery.EndpointSlice], node: str
     for each in slices:
         for endpoint in each.endpoints:
             if each.ports and endpoint.addresses and endpoint.nodeName == node and is_ready(endpoint):
-                # Pods in the node's network share an IP address, so they are counted by uid.
+                # Pods with hostNetwork share an IP address, so pods are counted by uid.
                 identity = endpoint.targetRef.uid or endpoint.addresses[0]
                 by_family.setdefault(each.addressType, set()).add(identity)
     return max(map(len, by_family.values()), default=0)
 
 
 def weight(slices: Collection[discovery.EndpointSlice], node: str) -> int:
-    """Returns a node's relative share of a Service's clients: the number of its ready endpoints.
+    """Returns a node's load-balancing weight for a Service: the number of ready endpoints on that node.
 
-    A Service "is asleep" if its workload is scaled to zero while unused, and it has no ready endpoint. Every
-    node then has the weight 1, since any node can hold a connection until a pod has started.
+    Orchestra can scale an idle workload to zero. While the Service of such a workload has no ready endpoint
+    (`is_asleep`), every node has the weight 1: any node can accept a connection, and keep the client waiting
+    until a pod has started.
     """
     count = count_local_endpoints(slices, node)
     if not count and is_asleep(slices):

@@ -1,9 +1,9 @@
-"""Creates and enters the user namespace of an agent that runs as an ordinary user.
+"""Creates and enters the user namespace of a node agent that runs as an ordinary user.
 
 In that namespace the user is root, and the subordinate ids from /etc/subuid and /etc/subgid are the other
-users and groups, as with rootless podman. The whole agent enters it, so that its helper processes can handle
-files of every owner as they do under root. One of these helpers is the spawner, the parent of all containers.
-It outlives the agent, so a restarted agent has to enter the namespace that its spawner is in.
+users and groups, as with rootless podman. The whole agent enters it, so that its child processes can access
+files that belong to any of these ids. One child is the spawner, the process that starts all containers. It
+outlives the agent, so a restarted agent has to enter the namespace that its spawner is in.
 
 `setup.py` in this package calls this module when an agent starts, and so do the commands that delete an
 agent's files. The global `agent_namespace` tells the rest of the process which ids the entered namespace
@@ -41,20 +41,20 @@ class UserNamespaceUnavailable(OrchestraError):
 def open_spawner_namespace(data_dir: Path) -> int | None:
     """Returns a file descriptor of the user namespace of the agent's running spawner, or None if none runs.
 
-    Raises: UserNamespaceUnavailable if the agent has to stay without subordinate ids, because its spawner or
-    its images date from a time when it had none.
+    Raises: UserNamespaceUnavailable if the agent must not use subordinate ids, because its spawner was
+    started, or its images were unpacked, without them. PREDATE_IDS_MESSAGE is the text that says so.
     """
     if ImageStoreLayout(data_dir / "images").has_images_without_id_maps:
-        # Orchestra 0.4.0 unpacked these images, and made this user the owner of all their files. To use
-        # subordinate ids, the node would have to pull the images again. Their containers would then run under
-        # other ids than those that own their volumes, and could no longer write there.
+        # Orchestra 0.4.0 unpacked these images with this user as the owner of all files. Subordinate ids
+        # would require pulling them again. The containers would then run under new uids, and could no longer
+        # write to their existing volumes.
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
-    # The node tag is a random number, from which a resource limit of the spawner is derived so that it can be
-    # found among all processes. Two files store the tag. An agent that has neither has never run.
+    # The node tag is a random number by which `process_tags` recognizes this agent's spawner in /proc. It is
+    # stored in two files for redundancy. An agent that has neither has never run.
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None
@@ -65,8 +65,8 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
         except OSError:
             # The process has just exited.
             continue
-        # The first line maps root, and any further lines map subordinate ids. This process has not entered a
-        # user namespace yet, so a spawner that shares its namespace has not entered one either.
+        # A map with only one line has no subordinate ids. A spawner in this process's namespace has none
+        # either, because this process is still in the namespace in which it was started.
         if len(uid_map) > 1 and not is_current(namespace):
             return namespace
         os.close(namespace)

@@ -5,8 +5,8 @@ start of a container. The container's fields override the pod's. The defaults de
 file system:
 
 - A container that runs an image (`of_image`) has the defaults of Kubernetes with containerd.
-- Orchestra can also run a container on the node's own files. Its defaults are stricter: the node's set-uid
-  programs do not work for it, it cannot create device files, and it has a seccomp filter.
+- Orchestra can also run a program of the node, with the node's file system as the root. Such a container has
+  stricter defaults: set-uid bits have no effect, it cannot create device files, and it has a seccomp filter.
 """
 
 import posixpath
@@ -59,8 +59,8 @@ def security_of(
 ) -> Security:
     """Returns the user and the privileges of a container. Raises: SecurityFailure.
 
-    agent_user: the container's default uid. It is 0 if the agent is root, or runs an image in a user
-        namespace with subordinate ids. Otherwise it is the agent's own uid on the machine.
+    agent_user: the container's default uid. It is 0 if the agent is root, or if a rootless agent runs an
+        image and can map other users with /etc/subuid. Otherwise it is the agent's own uid on the machine.
     image_user: the image's USER. It applies only if `agent_user` is 0, because changing users needs root.
     of_image: whether the container's root file system is its image, rather than the node's files.
     """
@@ -71,8 +71,8 @@ def security_of(
     image_user = "" if agent_user or user is not None else image_user
     image_user_name = image_user.partition(":")[0]
     if of_image and not agent_user and user is None:
-        # Like the kubelet, ignore the GROUP of the image's USER:GROUP. An image without USER gets "0", so
-        # that the runtime looks up root's groups in the image, as it does for any other user.
+        # Like the kubelet, ignore the GROUP of the image's USER:GROUP. A missing USER becomes "0", so that
+        # the runtime reads root's groups from the image's /etc/group.
         image_user = image_user_name or "0"
     # The slice protects int() from an overlong number.
     default_uid = int(image_user_name[:32]) if image_user_name.isdecimal() else agent_user
@@ -90,8 +90,8 @@ def security_of(
             )
         raise SecurityFailure(f"container's runAsUser breaks non-root policy {where}")
     if agent_user and user == agent_user:
-        # The pod asks for the unprivileged agent's own uid. Inside the agent's user namespace that user has a
-        # different number, so pass None, with which the container inherits the agent's uid and gid.
+        # runAsUser names the rootless agent's own uid on the machine. The agent's user namespace maps that
+        # uid to another number, so pass None, with which the container inherits the agent's uid and gid.
         user = group = None
     groups = [*pod_context.supplementalGroups]
     if pod_context.HasField("fsGroup"):
@@ -119,17 +119,18 @@ def security_of(
         seccomp=UNCONFINED if privileged else _seccomp(container_context, pod_context, default_seccomp),
         devices=_devices(pod, container),
         image_user=image_user,
-        # A pod is confined if its namespace enforces a Pod Security level. Of the node's files, it then sees
-        # at most the programs and libraries.
+        # True if the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. The
+        # runtime then hides the node's files from it, except for programs and libraries.
         confined=is_confined(pod),
         of_image=of_image,
         # If a volume covers /etc/passwd or /etc/group, this tells the runtime to look up the user and the
         # groups in the image's own files underneath.
         hides_accounts=of_image and any(map(_hides_account_files, container.volumeMounts)),
-        # The node's ingress proxy (HAProxy) gets ambient capabilities, which work for a user other than root.
+        # Orchestra runs HAProxy as a static pod to serve Ingresses. Its capabilities are ambient (see
+        # capabilities(7)), so that it has them without being root.
         is_ambient=is_ingress_proxy(pod),
-        # The proxy also gets the scheduling policy SCHED_BATCH. Without it, each response wakes the proxy,
-        # which takes the CPU from the pod that sent the response. That cost a third of the throughput.
+        # HAProxy also runs with SCHED_BATCH (see sched(7)). Otherwise it preempts a backend pod whenever that
+        # pod sends it a response, which lowered the measured throughput by a third.
         is_batch=is_ingress_proxy(pod),
     )
 

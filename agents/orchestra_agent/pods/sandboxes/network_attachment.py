@@ -1,7 +1,8 @@
 """Attaches one pod to the network: with its own namespace and IP addresses, or by sharing the node's network.
 
 Each pod's worker (`pods/worker.py`) has one `NetworkAttachment`. A pod shares the node's network if it has
-hostNetwork, or if the node has no pod network. It then gets a port of the node for each containerPort.
+hostNetwork, or if the node has no pod network. Unlike in Kubernetes, the node then allocates one of its own
+port numbers for each containerPort, and that number may differ from the containerPort.
 
 A rootless node agent, which runs as an unprivileged user, keeps its pod network in a separate network
 namespace. Cluster IPs work only inside that namespace.
@@ -56,7 +57,7 @@ class NetworkAttachment:
         # The node's pod network. Its `pool` allocates pod addresses, and its `rules` are the nftables rules
         # for Services and hostPorts. Its `layout` has the node's address ranges, and is None without a pod
         # network.
-        self._links = context.network
+        self._pod_network = context.network
         self._policies = context.network.policies
         # The ports on which each container listens, by the container's name.
         self.ports = ports
@@ -65,7 +66,7 @@ class NetworkAttachment:
         # Whether the pod shares the node's network although a pod network exists; see `choose_network`.
         self._stays_on_node_network = False
         if state.stage is not Stage.CLOSED:
-            self._links.pool.reserve(self._uid, state.addresses)
+            self._pod_network.pool.reserve(self._uid, state.addresses)
             self._policies.add_pod(pod)
         if state.stage not in (Stage.OPENING, Stage.CLOSED):
             # This pod was started by the previous agent. Its address must be known before the new nftables
@@ -89,7 +90,7 @@ class NetworkAttachment:
     def can_have_own_namespace(self) -> bool:
         """Whether the pod gets a network namespace if it starts at this moment."""
         return (
-            self._links.layout is not None
+            self._pod_network.layout is not None
             and not self._pod.spec.hostNetwork
             and not self._stays_on_node_network
         )
@@ -97,19 +98,19 @@ class NetworkAttachment:
     @property
     def has_cluster_ips(self) -> bool:
         """Whether the pod reaches cluster IPs and the node's DNS server."""
-        return self._links.layout is not None and (
+        return self._pod_network.layout is not None and (
             self.has_own_namespace or not netns.pod_network.is_rootless
         )
 
     async def choose_network(self) -> None:
         """On a rootless node, decides whether a new pod joins the pod network or shares the node's network.
 
-        A pod shares the node's network, and so reaches the machine's localhost, if all its containers run
-        programs from the node's file system. That is true of a container without an image. It is also true if
-        the image is a "pushed folder": it supplies only /app, and all other files are the node's.
+        A pod shares the node's network, and so reaches the machine's localhost, if all its containers use the
+        node's file system as their root. Orchestra does that for a container without an image, and for one
+        whose image is a "pushed folder": an uploaded application directory, which appears at /app.
 
-        The exceptions are the node's ingress proxy, and pods that need their own network namespace for Pod
-        Security, sysctls or a NetworkPolicy.
+        Such a pod still joins the pod network if it is the node's proxy for Ingresses, if a NetworkPolicy
+        selects it, or if Pod Security or its sysctls require a network namespace (`why_own_network`).
         """
         spec = self._pod.spec
         images = self._context.images
@@ -135,7 +136,7 @@ class NetworkAttachment:
     @property
     def has_stale_address(self) -> bool:
         """Whether the pod is running with an IP address that is no longer in the node's pod range."""
-        layout = self._links.layout
+        layout = self._pod_network.layout
         is_running = self.has_own_namespace and bool(self.ports) and self._state.stage is not Stage.CLOSED
         # `pod_number_of` returns 0 for an address that is not one of this node's pod addresses.
         return is_running and (layout is None or not pod_number_of(layout, self.addresses[0]))
@@ -147,7 +148,7 @@ class NetworkAttachment:
         """
         context = self._context
         spec = self._pod.spec
-        layout = self._links.layout
+        layout = self._pod_network.layout
         self._state.selected_by_policy = self._is_selected_by_policy
         if self._state.selected_by_policy and not self.can_have_own_namespace:
             why = "a NetworkPolicy selects it, and the node has no pod network to enforce that in"
@@ -158,8 +159,8 @@ class NetworkAttachment:
                 containers = (*spec.initContainers, *spec.containers)
                 # After a reboot the pod gets its previous ports again, unless it had its own network then.
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
-                # The Service proxy of an agent on this machine may be listening on a port number that a
-                # container requires. Ask the proxy to close that port.
+                # Without a pod network, node agents proxy Services at 127.x.y.z. A container cannot bind
+                # 0.0.0.0 on a port that such a proxy uses, so make the proxies close the ports that it needs.
                 await free_fixed_ports(containers, context.node.address)
                 self.ports = self._reserved_ports = await reserve_ports(
                     containers, context.ports, context.node.address, previous_status
@@ -171,7 +172,7 @@ class NetworkAttachment:
                 if netns.pod_network.is_rootless:
                     await free_fixed_ports([published], context.node.address)
                 self._reserved_ports = await reserve_ports([published], context.ports, context.node.address)
-                self._state.addresses = self._links.pool.allocate(self._uid, layout)
+                self._state.addresses = self._pod_network.pool.allocate(self._uid, layout)
                 self.ports = listening_ports(self._pod, self.addresses[0])
         except (HostPortTaken, NoFreePort) as error:
             return events.PodFailed("NodePorts", f"Pod was rejected: {error}")
@@ -187,7 +188,7 @@ class NetworkAttachment:
         self._reserved_ports = self.ports
         if self.has_own_namespace:
             # The pod's link exists already. From now on it is repaired if something changes or deletes it.
-            self._links.adopt(self._uid, self.addresses[0], self._open_namespace)
+            self._pod_network.adopt(self._uid, self.addresses[0], self._open_namespace)
             published = self._publish_host_ports()
             # These entries only reserve ports of the node, so they have no container, name or containerPort.
             # `fixed` means that the manifest has named the port, and the node has not chosen it.
@@ -205,7 +206,7 @@ class NetworkAttachment:
     def _publish_host_ports(self) -> list[core.ContainerPort]:
         """Registers the forwarding of the pod's hostPorts to its address, and returns these ports."""
         if published := published_ports(self._pod):
-            self._links.publish_host_ports(self._uid, self.addresses, published)
+            self._pod_network.publish_host_ports(self._uid, self.addresses, published)
         return published
 
     async def connect(self) -> None:
@@ -213,17 +214,17 @@ class NetworkAttachment:
 
         Raises: RuntimeFailure, OSError.
         """
-        await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
-        # If a policy selected the pod before the agent restarted and none does now, the agent may have lost
-        # that policy. This then raises OSError until the control plane has sent the policies again.
+        await self._pod_network.connect(self._uid, self.addresses[0], self._open_namespace)
+        # `was_selected` guards against a NetworkPolicy that the agent lost in a restart. If a policy selected
+        # the pod earlier and none does now, this raises OSError until the control plane has resent them all.
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
         if self._publish_host_ports():
-            # A hostPort's nftables rule also matches 127.0.0.1, so it would divert the traffic of a program
-            # that listens there on the same port. `scan` finds such programs and exempts their addresses.
-            await self._links.loopback.scan()
-            await self._links.rules.sync()
-            if self._links.rules.error:
-                raise OSError(f"hostPort: {self._links.rules.error}")
+            # A hostPort's nftables rule also matches 127.0.0.1. If a program on the node listens there on the
+            # same port, its connections would go to the pod. `scan` adds exceptions for such listeners.
+            await self._pod_network.loopback.scan()
+            await self._pod_network.rules.sync()
+            if self._pod_network.rules.error:
+                raise OSError(f"hostPort: {self._pod_network.rules.error}")
 
     async def call_in_namespace(self, function: Callable[[], T]) -> T:
         """Calls `function` in the pod's network namespace, so that any socket that it creates belongs there.
@@ -239,7 +240,10 @@ class NetworkAttachment:
             os.close(namespace)
 
     async def wait_for_open_connections(self) -> None:
-        """Waits, for about a second at most, until the pod has sent data on each of its open connections."""
+        """Waits, for about a second at most, until the pod has begun to respond on each TCP connection.
+
+        This precedes SIGTERM, at which a server may reset the connections that it has not accepted yet.
+        """
         # In the pod's own namespace, check all sockets. On the node's network, check only the pod's ports.
         ports = (
             None
@@ -263,7 +267,9 @@ class NetworkAttachment:
         has_namespace = self.has_own_namespace or (
             self._state.stage is Stage.OPENING and self.can_have_own_namespace
         )
-        return self._links.masters_for_pods(addresses) if has_namespace else addresses
+        if not has_namespace:
+            return addresses
+        return self._pod_network.masters_for_pods(addresses)
 
     def mark_terminating(self) -> None:
         """Marks the pod's hostPorts as soon to be free, so that a new pod waits instead of failing."""
@@ -273,4 +279,4 @@ class NetworkAttachment:
         """Frees the pod's addresses and ports, after its processes have ended."""
         release_ports(self._reserved_ports, self._context.ports)
         self._reserved_ports = {}
-        self._links.release(self._uid)
+        self._pod_network.release(self._uid)

@@ -1,15 +1,15 @@
 """The node's in-memory view of PersistentVolumes and PersistentVolumeClaims, and of the pods that use them.
 
-The master sends the objects that concern this node, in batches of updates (`wire.Orders`). Pods that wait for
-a volume, `provisioner.py` and `known_volumes.py` subscribe to changes.
+A master (a control plane server) sends the objects that concern this node. A `wire.Order` is the update of
+one object, and `wire.Orders` is a batch of them.
 
-The masters' store can go back in time, when it is restored from a backup. So the node also remembers the
-newest PersistentVolume object that it has seen for each of its volumes, and does not act on an older one.
-A restore resets resourceVersions too, so objects are compared by `version_of`: the tuple (generation, serial,
-capacity). The masters keep the first two in an annotation. The generation rises when the volume's data is
-replaced or moved, and the serial also with smaller changes, such as a new snapshot.
+When the masters' store is restored from a backup, its objects can be older than the data on this node. So the
+node remembers the newest PersistentVolume object that it has seen for each of its volumes, and does not act
+on an older one. A restore resets resourceVersions too, so age is compared by `version_of`, which reads change
+counters from an annotation of the volume.
 
-A "volume copy" reads a local volume's data, to back it up, replicate it, or move it to another node.
+A "volume copy" is Orchestra's operation that backs up, replicates or moves the data of a local volume. It
+briefly pauses the pods that use the volume.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ class VolumeCatalog:
         self.is_current = False
         # The error that keeps the node from provisioning or erasing a volume, by the volume's name.
         self.failures: dict[str, str] = {}
-        # The newest object seen of each volume that is or was stored on this node. See `known_volumes.py`.
+        # The newest PersistentVolume object received for each volume that is or was on this node, by name.
         self.last_known: dict[str, storage.PersistentVolume] = {}
         # The volumes that the node has erased, but that a store restored from a backup lists again.
         self.erased: set[str] = set()
@@ -48,9 +48,9 @@ class VolumeCatalog:
         self._initial_list: VolumeCatalog | None = None
         # The names of the volumes that each pod uses, by the pod's uid.
         self._used: dict[str, set[str]] = {}
-        # A volume copy pauses pods briefly. These are the pod uids of each running pause, and the time at
-        # which each pod's last pause ended, on the event loop's clock.
+        # For each volume copy that is pausing pods right now, the uids of those pods.
         self._pauses: list[set[str]] = []
+        # When each pod's last pause ended, on the event loop's clock, by the pod's uid.
         self._paused_until: dict[str, float] = {}
         # The uids of the pods that still use a volume while they stop, but that the master no longer lists.
         self._unlisted: set[str] = set()
@@ -89,7 +89,7 @@ class VolumeCatalog:
     def is_outdated(self, name: str) -> bool:
         """Whether the master lists an older version of a volume than this node knows.
 
-        Nothing is done with that volume until the master has repaired the store from the node's newer object.
+        The node leaves such a volume alone until the master has updated its object from `last_known`.
         """
         listed = self.volumes.get(name)
         held = self.last_known.get(name)

@@ -2,7 +2,6 @@
 
 Orchestra's node agent replaces the kubelet, but listens on no port. So the API server asks the agent for its
 measurements, and renders the kubelet's pages, such as /metrics/cadvisor and /stats/summary, itself.
-`assembly.py` registers the handler.
 """
 
 from collections.abc import Sequence
@@ -29,7 +28,7 @@ _KUBELET_PORT: Final = "10250"
 # - HEALTH: nothing. An answer shows that the agent is connected.
 # - EXPOSITION: the agent's own metrics, as text in Prometheus' format.
 # - TOTALS: only the CPU time and memory in use.
-# - COUNTERS: all usage measurements, including the slow ones of disk space.
+# - COUNTERS: all usage measurements, including disk usage, which is slow to measure.
 # - SUMMARY: the same as COUNTERS, and the current rate of CPU usage.
 _DETAIL_BY_PAGE: Final = {
     "healthz": metrics.HEALTH,
@@ -60,7 +59,8 @@ class NodeProxy:
 
         Returns None if the response has already been streamed to the client.
         """
-        # `call.target` is the parsed URL path. Its `name` has the form [SCHEME:]NODE[:PORT].
+        # `call.target` describes the URL /api/v1/nodes/{name}/proxy/{path_suffix}. `target` has the parts of
+        # that name, which has the form [SCHEME:]NODE[:PORT].
         target = parse_target(call.target.name)
         page = call.target.path_suffix.strip("/")
         node = await self._objects.get(NODE, "", target.name)
@@ -88,7 +88,7 @@ class NodeProxy:
             return HttpResponse(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
         if stats.exposition:
             return HttpResponse(200, _PROMETHEUS_HEADERS, stats.exposition.encode())
-        _, fields = parse_selectors(POD, "", f"spec.nodeName={target.name}")
+        _, fields = parse_selectors(POD, labels="", fields=f"spec.nodeName={target.name}")
         encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
         if page == "pods":
             return await _send_pods(call, encoded)
@@ -99,8 +99,8 @@ class NodeProxy:
         if page == "runningpods":
             return await _send_pods(call, [pod.SerializeToString() for pod in pages.running_pods()])
         if page == "stats/summary":
-            # The default format is JSON.
-            return call.document_response(pages.summary(), formats.ResponseFormat())
+            json_format = formats.ResponseFormat()
+            return call.document_response(pages.summary(), json_format)
         text = pages.cadvisor() if page == "metrics/cadvisor" else pages.resource()
         return HttpResponse(200, _PROMETHEUS_HEADERS, text.encode())
 

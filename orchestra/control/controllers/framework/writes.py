@@ -1,8 +1,8 @@
 """Helpers with which controllers write objects.
 
 Controllers read from the informers' caches, which lag behind the store. `OwnWrites` lets the next reconcile
-of a key wait until the caches show the writes of the previous one. The functions after it cover common
-writes, such as removing a finalizer. A "revision" is a resourceVersion as a number.
+of a work queue key wait until the caches show the writes of the previous reconcile. The functions cover
+common writes, such as removing a finalizer. A "revision" is a resourceVersion as a number.
 """
 
 import asyncio
@@ -77,9 +77,9 @@ class OwnWrites(Generic[K]):
         *,
         subresource: str = "",
     ) -> ObjectT:
-        """Applies `change` to the latest version of an object, and writes the result unless it returns False.
+        """Calls `change` to edit the latest version of an object, and writes the result.
 
-        Raises the errors of `ObjectStore.mutate`.
+        If `change` returns False, nothing is written. Raises the errors of `ObjectStore.mutate`.
         """
         metadata = obj.metadata
         return self.expect(
@@ -97,7 +97,7 @@ class OwnWrites(Generic[K]):
     async def write_status(self, key: K, obj: ObjectWithStatus, status: Message) -> None:
         """Replaces the status of an object, unless the object is gone.
 
-        A concurrent change of the spec is allowed, because the status has its own observedGeneration.
+        The spec may have changed since `obj` was read. Clients can tell that from status.observedGeneration.
 
         Raises: Conflict if the stored status is no longer that of `obj`.
         """
@@ -166,19 +166,19 @@ def drop_finalizer(finalizer: str, live: ApiObject) -> bool:
 
 
 async def mark_job_pod_disrupted(objects: ObjectStore, pod: core.Pod, reason: str, message: str) -> None:
-    """Sets the DisruptionTarget condition on a pod about to be deleted, if a Job still has to count it.
+    """Sets the DisruptionTarget condition on a Job's pod that is about to be deleted.
 
     The Job's pod failure policy may match on that condition. Other pods are left unchanged.
     """
 
     def change(live: core.Pod) -> bool:
-        # The pod has succeeded or failed, or is deleted and kept only by its finalizers.
+        # The pod has succeeded or failed, or is terminating with a grace period of 0.
         if has_ended(live):
             return False
         mark_disrupted(live, reason, message, objects.clock.wall_ns())
         return True
 
-    # This finalizer keeps a pod until its Job has counted it.
+    # A Job's pod has this finalizer until it is counted in the Job's status as succeeded or failed.
     if has_tracking_finalizer(pod):
         metadata = pod.metadata
         await unless_gone(
@@ -205,7 +205,7 @@ async def run_in_batches(
     done: list[T] = []
     for start in range(0, len(pending), limit):
         if start:
-            # Waits for a later iteration of the event loop if the current one has spent its time budget.
+            # Lets other tasks run, if this iteration of the event loop has already taken too long.
             await yield_if_due()
         results = await asyncio.gather(
             *(write() for write in pending[start : start + limit]), return_exceptions=True

@@ -36,7 +36,7 @@ from orchestra.store.objects.verbs.evicting import custom_replicas
 class BudgetsReconciler:
     """Counts the pods of each budget, and writes the counts to its status.
 
-    The eviction API counts the pods again itself, so an outdated status never allows an eviction wrongly.
+    Unlike in Kubernetes, the eviction API counts the pods itself, so it is safe for this status to lag.
     """
 
     def __init__(self, context: ControllerContext) -> None:
@@ -55,6 +55,7 @@ class BudgetsReconciler:
         self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
             owners.subscribe(self._owner_changed)
+        # Custom objects can own pods too, so subscribe to all custom kinds, including those defined later.
         context.informers.subscribe_all(lambda kind: not kind.is_built_in, self._owner_changed)
         self.informers: tuple[Informer, ...] = (self._budgets, self._pods, *self._owners.values())
 
@@ -81,13 +82,14 @@ class BudgetsReconciler:
         budget = self._budgets.get(*key)
         if budget is None:
             return DONE
-        # An eviction writes the budget and the pod in one transaction. Wait until the pod cache shows it too.
+        # An eviction updates the budget and deletes the pod in one transaction. Wait until the pod cache has
+        # caught up with the budget, or an evicted pod could be counted from its state before the eviction.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
         # The iteration pauses now and then, so that other tasks can run.
         selected = [pod async for pod in iterate_time_sliced(self._selectors.pods(key))]
         now_ns = self._clock.wall_ns()
-        # The desired replicas of the pods' owners that are custom objects. `unless_gone` turns NotFound into
-        # None.
+        # The desired replicas of each custom object that owns a selected pod, by the object's uid.
+        # `unless_gone` turns NotFound into None.
         custom_owner_replicas = await custom_replicas(
             selected if budgets.needs_replicas(budget) else (),
             self._objects.kinds,
@@ -107,9 +109,9 @@ class BudgetsReconciler:
             # The problem, if there is one, is why the expected number of pods could not be determined.
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
-        # An entry of disruptedPods counts its pod as unhealthy for DISRUPTED_NS, so reconcile again when the
-        # first one expires. The cooldown is the least time until the next reconcile. It grows with the number
-        # of pods, so that one reconcile handles several changes.
+        # A pod in status.disruptedPods counts as unhealthy for DISRUPTED_NS, so reconcile again when the
+        # first entry expires. `cooldown_ns` is the minimum delay before this budget's next reconcile. It is
+        # longer for a budget with many pods, so that their changes are handled in batches.
         expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
         return requeue_at(min(expiries, default=None), now_ns, cooldown_ns=cooldown_ns_for(len(selected)))
 

@@ -3,9 +3,9 @@
 It accepts absolute URLs and absolute paths, and parses them as Go's net/url does, with the same error
 messages. `Opaque` is the base class of values that have no fields in CEL, but only methods.
 
-Each CEL function's first argument is the `EvalRun`, the state of the evaluation. Besides Kubernetes' CEL cost
-limit, an evaluation has a budget of "work", for processing that the cost leaves out. `charge_work` spends it,
-here a fixed amount per call plus one unit per character, and raises an error when it is used up.
+The first argument of each CEL function is the `EvalRun`, the state of the evaluation. Some functions take
+time that Kubernetes' CEL cost does not count. They call `charge_work`, which counts it against a second limit
+that Orchestra adds, and aborts the evaluation at that limit.
 """
 
 import re
@@ -21,9 +21,12 @@ from orchestra.objects.cel.values import Opaque, format_for_error, utf8
 
 URL: Final = object_type("kubernetes.URL", {})
 
+# A function passes this to `charge_work` for each call, plus one unit for each character that it processes.
+_WORK_PER_CALL: Final = 8
+
 _SCHEME: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*+:")
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2}).{0,2}")
-# A host may escape only bytes beyond ASCII, and the percent sign before a zone.
+# A host may percent-encode only non-ASCII bytes, and the "%" before an IPv6 zone, as in [fe80::1%25eth0].
 _BAD_HOST_ESCAPE: Final = re.compile(r"%(?!25|[89A-Fa-f][0-9A-Fa-f]).{0,2}")
 _BAD_HOST_CHARACTER: Final = re.compile(r"[ #/?@\\^`{|}]")
 _USER: Final = re.compile(r"[-A-Za-z0-9._:~!$&'()*+,;=%@]*+")
@@ -37,14 +40,15 @@ class UrlValue(Opaque):
     type_name = URL.name
     scheme: str
     user: str = ""
-    # Without the port and the brackets of an IPv6 address. `host` includes both.
+    # For https://[::1]:80, `hostname` is "::1" and `host` is "[::1]:80".
     hostname: str = ""
     host: str = ""
     port: str = ""
     path: str = ""
     query: str = ""
-    # The remaining text, which has no getter and is kept only so that `==` compares it. It is the fragment,
-    # except in a URL without `/` after the scheme: for `mailto:a@b#c` it is "a@b#c".
+    # Text that has no getter, and is kept only so that `==` compares it. For https://a/b#c it is the
+    # fragment,
+    # "c". For a URL without "/" after the scheme, such as mailto:a@b#c, it is "a@b#c".
     rest: str = ""
 
 
@@ -104,12 +108,12 @@ def _parse(whole: str, text: str, fragment: str = "", *, is_request: bool = Fals
 
 
 def _escaped_path(run: EvalRun, url: UrlValue) -> str:
-    run.charge_work(8 + len(url.path))
+    run.charge_work(_WORK_PER_CALL + len(url.path))
     return url.path if _ESCAPED_PATH.fullmatch(url.path) else quote(utf8(unquote(url.path)), "$&+,/:;=@")
 
 
 def _query(run: EvalRun, url: UrlValue) -> dict[str, list[str]]:
-    run.charge_work(8 + len(url.query))
+    run.charge_work(_WORK_PER_CALL + len(url.query))
     parameters: dict[str, list[str]] = {}
     for pair in url.query.split("&"):
         if pair and ";" not in pair and not _BAD_ESCAPE.search(pair):

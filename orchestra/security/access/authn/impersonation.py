@@ -1,8 +1,8 @@
 """Parses the impersonation headers of a call, as Kubernetes defines them.
 
-They are set by a client's `--as`, and by a master that forwards a user's call to the master that runs the
-controllers. `filters/gate.py` calls this module, and `filters/guard.py` checks that the caller may
-impersonate.
+A client sets them for `--as`. Orchestra's API servers also set them when they forward a user's call to the
+elected leader among them. This module does not check that the caller may impersonate; `filters/guard.py`
+does.
 """
 
 from typing import Final
@@ -62,6 +62,6 @@ def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attribut
         groups = groups or list(service_account_user(namespace, account).groups)
     else:
         right = Attributes("impersonate", "", "users", name=name)
-    # These are the groups system:unauthenticated and system:authenticated, and the user system:anonymous.
+    # As in Kubernetes, add the group system:unauthenticated or system:authenticated.
     groups.append(UNAUTHENTICATED if name == ANONYMOUS or UNAUTHENTICATED in groups else AUTHENTICATED)
     return User(name, tuple(dict.fromkeys(groups)), uid, extra), (right, *rights)

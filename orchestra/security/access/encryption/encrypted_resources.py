@@ -1,7 +1,7 @@
 """Decides which resources are encrypted at rest: Secrets, and those added by `orchestra cluster encrypt`.
 
 The added resources are listed in the Trust record, which is the cluster's stored security configuration. A
-resource is named as PLURAL.GROUP, such as `deployments.apps`. `kind.resource` is a name of this form.
+resource is named as PLURAL.GROUP, such as `deployments.apps`, and `*.GROUP` means all resources of a group.
 
 Objects are kept in an etcd-like key-value store, where all keys of a kind begin with its `prefix`. This
 module computes the prefixes under which `encrypted_store.py` encrypts the values, and does no I/O itself.
@@ -15,8 +15,8 @@ from orchestra.objects import names
 from orchestra.objects.kinds import KINDS, PERSISTENT_VOLUME, REGISTRY, SECRET
 from orchestra.pb import trust_v1_pb2 as pb
 
-# The limit for added resources. Restoring a backup without its encryption keys deletes the objects of all
-# encrypted resources in one transaction, and the number of operations in a transaction is limited.
+# The limit for added resources. If a backup is restored without its encryption keys, the encrypted objects
+# are unreadable and get deleted. That is one transaction, which can have only a limited number of operations.
 RESOURCES_MAX: Final = 100
 
 _BUILT_IN: Final = {kind.resource: kind for kind in KINDS}
@@ -53,7 +53,7 @@ def add_resources(trust: pb.Trust, resources: Iterable[str]) -> None:
 def _validate(resource: str) -> None:
     plural, _, group = resource.partition(".")
     if resource == PERSISTENT_VOLUME.resource:
-        # The check of a backup's contents decodes its PersistentVolume objects without decrypting them.
+        # Verifying a backup reads the PersistentVolume objects in it, and does not decrypt anything.
         raise BadRequest(f"{resource} cannot be encrypted: backups read them without the keys")
     if plural == "*" and any(kind.group == group for kind in KINDS):
         raise BadRequest(f'"{resource}" stands for built-in resources: name each of them')

@@ -1,8 +1,9 @@
-"""Elects the master that runs the controllers, when the masters use an external etcd cluster.
+"""Elects the master (control plane server) that runs the controllers, when the store is an external etcd.
 
 As in etcd's own elections, the master that creates LEADER_KEY leads until the key is deleted, which happens
-when its lease expires. That period is its "term". Every write of the leader compares the key's create
-revision (the term's "guards"), so etcd refuses the writes of a former leader.
+when its etcd lease expires. That period is its "term". Each write of the leader is a transaction with the
+conditions `EtcdTerm.guards`: LEADER_KEY must still have the same create revision. So etcd refuses the writes
+of a former leader.
 
 The protocols `LeaderElection` and `LeaderTerm`, which the classes here implement, are in `store.kv.election`.
 """
@@ -39,7 +40,7 @@ TTL_SECONDS: Final = 5
 RESIGN_SECONDS: Final = 1.0
 RETRY_MS: Final = 50
 RETRY_MS_MAX: Final = 1000
-# The leader steps down after this many tenths of the TTL without a renewal, as etcd's clock may run faster.
+# The leader steps down after 9/10 of the TTL without a renewal, since etcd's clock may run faster.
 _SAFE_TENTHS: Final = 9
 
 
@@ -57,7 +58,7 @@ class EtcdTerm:
 
     @property
     def is_over(self) -> bool:
-        """Whether the term may have ended."""
+        """Whether this master has stopped leading. etcd may still have its key."""
         return self._over.is_set()
 
     def end(self) -> None:
@@ -65,7 +66,7 @@ class EtcdTerm:
         self._over.set()
 
     async def over(self) -> None:
-        """Waits until the term may have ended. The leader must then stop its controllers."""
+        """Waits until `is_over` is true. The master must then stop its controllers."""
         await self._over.wait()
 
 
@@ -92,7 +93,7 @@ class EtcdElection:
         self._me = Leader(name, address)
         self._ttl_seconds = max(ttl_seconds, 2)
         self._clock = clock or SystemClock()
-        # The supervisor runs a task, and restarts it if it crashes. `rng` gives the delays a random jitter.
+        # The supervisor runs a task, and restarts it if it crashes. `rng` adds jitter to retry delays.
         self._supervisor = Supervisor("election", rng=store.rng)
         self._backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=store.rng)
         self._leader: Leader | None = None
@@ -193,12 +194,12 @@ class EtcdElection:
             requested_ns = self._clock.monotonic_ns()
             self._lease = await self._store.lease_grant(self._ttl_seconds)
             self._renewed_ns = requested_ns
-        # "term" numbers the terms in increasing order, for information only: the election does not read it.
+        # The field "term" grows from one leader to the next. It is informational: nothing here reads it.
         value = {"name": self._me.name, "address": self._me.address, "term": revision}
         absent = Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, 0)
         put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)
-        # If the response is lost, the key's lease later shows whether this master has created the key.
-        result = await self._store.txn(Txn((absent,), (put,), (Range(LEADER_KEY),)))
+        # If this succeeds but the response is lost, `_campaign` later recognizes the key by its lease.
+        result = await self._store.txn(Txn(compare=(absent,), success=(put,), failure=(Range(LEADER_KEY),)))
         if result.succeeded:
             await self._lead(result.revision)
             return
@@ -210,8 +211,8 @@ class EtcdElection:
         """Handles a leader key that has this master's lease, although this master does not lead.
 
         Either the response to the key's creation was lost, and the term starts now. Or this master has ended
-        the term while the lease was still valid. Then it revokes the lease, because resuming that term would
-        make etcd accept delayed writes that were sent before the term ended.
+        the term while the lease was still valid, and now revokes the lease to delete the key. If it led again
+        with the same key, etcd would accept writes from the ended term that are still in flight.
         """
         if revision == self._last_term_revision:
             lease = self._lease
@@ -222,9 +223,9 @@ class EtcdElection:
             await self._lead(revision)
 
     async def _renew(self) -> None:
-        """Renews the lease. Its time counts from before the request, so it ends here before it does in etcd.
+        """Renews the lease. Raises: LeaseNotFound, StoreUnavailable.
 
-        Raises: LeaseNotFound, StoreUnavailable.
+        It records the time before the request, so that this master never overestimates the remaining TTL.
         """
         requested_ns = self._clock.monotonic_ns()
         try:

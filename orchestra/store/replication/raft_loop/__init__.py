@@ -3,5 +3,5 @@
 Start at `driver.py`. It feeds the core with messages, ticks and proposals, and processes each `Ready`, the
 core's batch of work: it persists entries with `log_writer.py`, sends messages, and applies committed entries
 with `applier.py`. `snapshots.py` limits the size of the log. `leader_transfer.py` transfers the leadership
-when the leader's disk stalls, or when another member has much shorter round trips to a majority.
+when the leader's disk stalls, or when another member would commit much faster because of its network latency.
 """

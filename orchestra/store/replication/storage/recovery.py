@@ -1,8 +1,8 @@
 """Creates the Raft state machine (`RaftCore`) of a starting member, from the contents of its data directory.
 
 A member is one server of the Raft group that replicates the cluster's key-value store. The class `Member`
-calls this module once. The contents are the hard state (term, vote and commit index), the "mark" of the
-newest snapshot (its last index and term, and the members as of that index), and the log entries after it.
+calls this module once. The directory has the hard state (term, vote and commit index), the metadata of the
+newest snapshot (`mark`: its last index and term, and the members at that index), and the later log entries.
 """
 
 import random
@@ -22,9 +22,9 @@ APPLY_BYTES_MAX = 256 * 1024
 def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random.Random) -> RaftCore:
     """Returns a core that continues from the directory's hard state, snapshot and log.
 
-    If this member was the only voter throughout the log, all entries count as committed: its own disk is a
-    majority. The commit index on disk may be lower, because a single-member cluster does not write it along
-    with new entries.
+    If this member was the only voter throughout the log, all entries count as committed, since it alone is a
+    majority. The stored commit index may be lower, because a single-member cluster does not save that index
+    each time it appends entries.
     """
     own_id = int(directory.identity.member_id, 16)
     hard_state = directory.hard_state
@@ -44,7 +44,7 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
             election_ticks=settings.election_ticks,
             heartbeat_ticks=settings.heartbeat_ticks,
             apply_bytes_max=APPLY_BYTES_MAX,
-            # The limits on the size of one AppendEntries request, and on the unanswered ones per follower.
+            # The maximum size of an AppendEntries request, and how many may await one follower's answer.
             append_bytes_max=settings.append_bytes_max,
             inflight_max=settings.inflight_max,
         ),
