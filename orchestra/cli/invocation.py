@@ -1,8 +1,8 @@
 """Runs the command of a parsed command line, prints its error if it fails, and defines the exit codes.
 
 `main.py` creates an Invocation and chooses one of three ways to run it: `run_standalone` for a command that
-creates its own event loop, `run_blocking` for a "short read" (a few quick requests on a blocking socket), and
-`run` on asyncio for everything else.
+creates its own event loop, `run_blocking` for a "short read", and `run` on asyncio for everything else. A
+short read is any command that needs only a few requests, one after another, on a blocking socket.
 """
 
 from collections.abc import Callable
@@ -38,15 +38,15 @@ class Invocation:
 
     @property
     def is_standalone(self) -> bool:
-        """Whether the command runs outside an event loop, as `up`, `master` and `agent` do."""
+        """Whether the command creates its own event loop, as the server `orchestra master` does."""
         return self.command.run_standalone is not None
 
     @property
     def is_short_read(self) -> bool:
-        """Whether `run_blocking` can run the command, such as `get pods`, or `exec` without -i or -t."""
+        """Whether to use `run_blocking`, as for `get pods`, or for an `exec` without stdin or a terminal."""
         options = self.session.options
         is_short_read = self.command.is_short_read
-        # `options.v` is the verbosity flag -v.
+        # `options.v` is the level of the flag -v. `self.verbose` is whether it is above 0.
         return (
             is_short_read is not None
             and not options.v
@@ -110,7 +110,9 @@ class Invocation:
             await self.session.close()
 
     def _report(self, error: Exception) -> int:
-        return report_error(error, self.command.name, self.errors, self.verbose, self.session.error_lines)
+        return report_error(
+            error, self.command.name, self.errors, self.verbose, lines=self.session.error_lines
+        )
 
 
 def report_error(
@@ -124,7 +126,7 @@ def report_error(
 
     `lines` turns the error into the lines to print.
     """
-    # The encoding error that an argument which is not UTF-8 causes becomes a UsageError.
+    # If a command-line argument that is not UTF-8 has caused the error, this turns it into a UsageError.
     error = explain_encoding_error(error)
     if isinstance(error, UsageError):
         errors.write(f"error: {error}{_help_hint(verb, str(error))}\n")

@@ -32,10 +32,10 @@ GOING_AWAY: Final = 6
 CLOSED: Final = 7
 # The peer's first SETTINGS frame has arrived.
 READY: Final = 8
-# The peer has read the GOAWAY with which `ControlFrames.drain` starts a graceful shutdown, and will open no
-# more streams.
+# During a graceful shutdown (`ControlFrames.drain`), the peer has acknowledged the ping that followed our
+# GOAWAY. So it has read the GOAWAY, and will open no more streams.
 DRAINED: Final = 9
-# A ping's acknowledgment is delayed, to slow down a peer that pings too often. The value is the seconds after
+# The peer pings too often, so we delay our acknowledgment to slow it down. The value is the seconds after
 # which to call `ControlFrames.answer_ping`.
 PING_DELAYED: Final = 10
 
@@ -79,8 +79,8 @@ class Http2Stream:
         self.content_length_left: int | None = None
         # Output that waits for the flow-control windows or the socket. None if there is none.
         self.pending: PendingFrames | None = None
-        # The memory that this stream uses: `pending`, `reader_bytes`, and the request's headers if they are
-        # large. A server limits the sum over the streams of all its connections (see `MemoryBudget`).
+        # The bytes buffered for this stream: `pending`, `reader_bytes`, and request headers of over 4 KiB. A
+        # server limits the sum over the streams of all its connections.
         self.held_bytes = 0
         # The received bytes that the application still buffers.
         self.reader_bytes = 0

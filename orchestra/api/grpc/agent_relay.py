@@ -3,8 +3,9 @@
 A session is an agent's long-lived `Agents.Session` stream, which only the leader can serve. A follower (any
 other master) relays it in two cases, between which `agent_service.py` chooses:
 
-- The agent asks for it, which it does in a large cluster. Such a session is called *held*. The agents' TLS
-  connections and keepalive pings are then spread over all masters, instead of all loading the leader.
+- The agent asks for it, which it does in a large cluster, so that the agents' TLS connections and keepalive
+  pings are spread over all masters. Such a session is called *held*: the follower holds the agent's
+  connection in the leader's place.
 - The agent cannot reach the leader directly.
 
 The leader must be able to distinguish the loss of the node from the loss of the relaying master. So when the
@@ -84,15 +85,16 @@ class _RelayedSession:
                     )
 
     def _process_welcome(self, encoded: bytes) -> bytes:
-        """Applies a Welcome's ping intervals (its `pace`) to the agent's connection, and returns the message.
+        """Applies a Welcome's keepalive settings to the agent's connection, and returns the Welcome to send.
 
-        If the agent could not reach the leader, the returned message tells it that its session is relayed.
+        Unless the session is held, it adds the leader's address, which tells the agent that it is relayed.
         """
         message = agent.MasterMessage.FromString(encoded)
-        # A Welcome without `heartbeat_interval_ms` updates other settings, and leaves the pings as they are.
+        # Only a Welcome that has `heartbeat_interval_ms` sets the pings. Its `pace` has their interval and
+        # timeout.
         if message.welcome.heartbeat_interval_ms:
-            # `origin()` is the connection on which the agent's call has arrived.
-            self.context.origin().keepalive = keepalive_of(message.welcome.pace)
+            agent_connection = self.context.origin()
+            agent_connection.keepalive = keepalive_of(message.welcome.pace)
         if not self.is_held:
             message.welcome.relayed_to = self.leader.address
         return message.SerializeToString()
@@ -111,15 +113,15 @@ class AgentRelay:
         self._connections: list[_LeaderConnection] = []
         # Used as an ordered set.
         self._sessions: dict[_RelayedSession, None] = {}
-        # Set when this master shuts down. Its calls to the leader then break instead of closing gracefully,
-        # because the nodes are still up.
+        # Set when this master shuts down. It then aborts its calls to the leader, because the leader would
+        # take a graceful close to mean that the node has disconnected.
         self.is_stopping = False
 
     def __len__(self) -> int:
         return len(self._sessions)
 
     async def reaches_leader(self, context: Context) -> bool:
-        """Whether a held session could be relayed now. It waits for at most `forwarding.REACH_SECONDS`."""
+        """Whether a connection to the leader for held sessions is open, or can be opened within a second."""
         return await self._available_connection().forwarding.reaches_leader(context)
 
     def end_outdated_sessions(self, leader: Leader) -> None:
@@ -129,7 +131,7 @@ class AgentRelay:
         """
         outdated = (each for each in self._sessions if each.leader != leader)
         # Cancels them a batch at a time, so that the agents do not all call the new leader at once.
-        call_in_batches(outdated, _RelayedSession.cancel_as_outdated, LONG_PAUSE_SECONDS)
+        call_in_batches(outdated, _RelayedSession.cancel_as_outdated, pause_seconds=LONG_PAUSE_SECONDS)
 
     def _available_connection(self) -> _LeaderConnection:
         """Returns a connection that can take another held session. It adds a connection if all are full."""
@@ -137,8 +139,8 @@ class AgentRelay:
             (each for each in self._connections if each.sessions < CONNECTION_SESSIONS_MAX), None
         )
         if connection is None:
-            # A sibling is a copy of the client that calls the leader, with a connection of its own.
-            connection = _LeaderConnection(self._forwarding.sibling(LARGE_CLUSTER_KEEPALIVE))
+            # `sibling` returns a second client for the leader, which opens its own connection.
+            connection = _LeaderConnection(self._forwarding.sibling(keepalive=LARGE_CLUSTER_KEEPALIVE))
             self._connections.append(connection)
         return connection
 
@@ -149,9 +151,9 @@ class AgentRelay:
         connection = self._available_connection() if is_held else _LeaderConnection(self._forwarding)
         connection.sessions += 1
         try:
-            # The second argument is gRPC metadata, which tells the leader that the session is held.
+            # The metadata tells the leader that the session is held.
             async with connection.forwarding.session(
-                context, ((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
+                context, metadata=((RELAY_VIA_FOLLOWER, "true"),) if is_held else ()
             ) as call:
                 await self._run(_RelayedSession(call, context, leader, is_held), requests)
         finally:

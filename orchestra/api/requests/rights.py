@@ -15,8 +15,9 @@ def object_attributes(verb: str, kind: Kind, namespace: str, name: str, subresou
 
 
 def selection_attributes(verb: str, kind: Kind, namespace: str, field_selector: str) -> Attributes:
-    """Returns the attributes of a request for a collection, with the name and the node that it selects.
+    """Returns the attributes of a request for a collection, including what its field selector requires.
 
+    They get the metadata.name and the spec.nodeName that the selector requires, as `name` and `node`.
     A caller may be allowed to list one name, or one node's pods, without being allowed to list everything.
     Raises: BadRequest for a malformed selector.
     """

@@ -1,9 +1,10 @@
 """Upgrades, reconfigures and reboots the hosts of a running cluster, one host at a time.
 
-`orchestra fleet upgrade` and `fleet reboot` use it, and so does `fleet up` for changed settings. A "fleet" is
-a set of hosts that Orchestra manages over SSH. A "release" is one build of Orchestra, which is installed on a
-host beside earlier ones. A host's "roles" are its services, "master" and "agent", and each role's "settings"
-are the flags in its configuration file.
+The commands `orchestra fleet upgrade` and `fleet reboot` use it, as does `fleet up` when it changes the
+settings of existing hosts. A "fleet" is a set of hosts that Orchestra manages over SSH. A "release" is one
+build of Orchestra, which is installed on a host beside earlier ones. A host's "roles" are its services:
+"master" (the control plane) and "agent" (the node agent). A role's "settings" are the flags in its
+configuration file.
 
 A `RemoteHost` is one host of the fleet. Its `installed` describes the release, roles and settings that it
 has now.
@@ -29,7 +30,7 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 async def copy_release(bundles: BundleBuilder, remote: RemoteHost) -> str:
     """Copies a release to a host, without switching to it. Returns the release's name.
 
-    `bundles` packs the release for the host's platform. `remote.facts` describes the host's machine.
+    `bundles` packs the release for the host's platform, which `remote.facts` describes.
 
     Raises: OrchestraError.
     """
@@ -67,10 +68,10 @@ class RollingChanges:
         fleet = self.fleet
         # Each upgraded host, with the release that it ran before.
         upgraded = list[tuple[RemoteHost, str]]()
-        # Hosts with only a node agent come first, then the masters, and the one that leads them last.
+        # The order is: hosts with only a node agent, then the follower masters, then the leader.
         for remote in await fleet.in_restart_order(targets):
-            # `fallback` is set only if an earlier command was interrupted before its health check had passed.
-            # It names the release that the host ran before that command.
+            # `fallback` is the release to roll back to, which `apply` records on the host during a change. It
+            # is still set only if an earlier command was interrupted, so the current release is unchecked.
             former_release = remote.installed.fallback or remote.installed.release
             if await fleet.run_on(remote, partial(self.apply, release=targets[remote])):
                 upgraded.append((remote, former_release))
@@ -79,7 +80,7 @@ class RollingChanges:
                 for earlier, release in reversed(upgraded):
                     await fleet.run_on(earlier, partial(self.apply, release=release))
             return
-        # Remove old releases. Each host keeps the current one, the previous one and any that still runs.
+        # Delete old releases. Each host keeps the current one, the previous one, and any that a process uses.
         await fleet.run_on_each(targets, lambda each: releases.prune(each.shell))
 
     async def apply(
@@ -96,7 +97,7 @@ class RollingChanges:
         release = release or before.release
         async with cluster.drained(remote, force=self.force) if self.drain else nullcontext():
             if MASTER in before.roles:
-                # Fails if another master is down already.
+                # Fails if another master is down already, since stopping this one could cost the quorum.
                 await cluster.check_may_stop(remote.name)
             ready_pods = await self._ready_pods(remote)
             # The host records the release to roll back to, in case this command is interrupted.

@@ -19,9 +19,10 @@ _COMMENT: Final = re.compile(rb"(?:^|(?<=\s))#[^\r\n]*")
 
 
 def lines_of(file: Path) -> list[str]:
-    """Returns the lines of a file in UTF-8, UTF-16 or UTF-32. Its comments may be in a legacy encoding.
+    """Returns the lines of a file in UTF-8, UTF-16 or UTF-32.
 
-    It never guesses an encoding, because a misread ignore file lets secrets into an image.
+    In a UTF-8 file, invalid bytes are tolerated in comments only. It never guesses another encoding: a
+    misread pattern in an ignore file would match nothing, and the secret that it names would enter the image.
 
     Raises: BuildError, OSError.
     """
@@ -34,13 +35,14 @@ def lines_of(file: Path) -> list[str]:
     # Appending with `>>` can mix encodings: PowerShell appends UTF-16 even to a UTF-8 file, and other shells
     # append 8-bit text even to a UTF-16 file.
     mixed = BuildError(f"cannot read {file}: it is not text, or it mixes encodings; save it as UTF-8")
-    # A line of little-endian UTF-16 ends with the bytes "\n\0", so a final "\n" was appended as 8-bit text.
+    # In little-endian UTF-16 a line ends with the bytes "\n\0". So if the last byte is "\n", the last line
+    # is 8-bit text.
     if data.startswith(codecs.BOM_UTF16_LE) and data.endswith(b"\n"):
         raise mixed
     try:
         # Null bytes indicate UTF-16 or UTF-32. `decode_text` also removes byte order marks, turns all line
         # ends into "\n", and raises Unreadable for invalid bytes.
-        text = decode_text(data if b"\0" in data else _COMMENT.sub(_as_utf_8, data))
+        text = decode_text(data if b"\0" in data else _COMMENT.sub(_replace_invalid_bytes, data))
     except Unreadable as error:
         raise (
             mixed if b"\0" in data else BuildError(f"cannot read {file}: line {error.line}: {error}")
@@ -50,7 +52,7 @@ def lines_of(file: Path) -> list[str]:
     return text.removesuffix("\n").split("\n")
 
 
-def _as_utf_8(comment: re.Match[bytes]) -> bytes:
+def _replace_invalid_bytes(comment: re.Match[bytes]) -> bytes:
     """Replaces each byte of a comment that is not UTF-8 with `?`."""
     # What looks like a comment may belong to a pattern of an ignore file, such as `notes #é.txt` in Latin-1.
     # That becomes `notes #?.txt`, which still matches the file, because `?` is a wildcard.

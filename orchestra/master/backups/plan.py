@@ -54,19 +54,22 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
     `last` is the time of the last good backup, or 0 if there is none.
     """
     if not last:
-        # The first backup is due at once, so that a wrong setting fails while the operator is still watching.
+        # The first backup is due at once (time 0 is long past), so that an error in the backup settings shows
+        # while the operator is still watching.
         return 0
     if last > now + SKEW_SECONDS:
-        # `last` is in the future, so a clock was wrong. Back up now, since waiting for it could take years.
+        # `last` is in the future, so a clock was wrong, perhaps by years. Return a time that has just passed,
+        # so that a backup is due now.
         return now - SKEW_SECONDS
     # This is the last scheduled time after `last` and up to `now`, or None.
     return schedule.latest(last, now)
 
 
 def stored_for(due: int, new: Backup, stored: Iterable[Backup]) -> Backup | None:
-    """Returns the backup that an interrupted attempt has already stored for the time `due`, if any.
+    """Returns a stored backup that already covers the scheduled time `due`, or None.
 
-    `new` is the backup that the current attempt has taken, and `stored` lists those at the destination.
+    There is one if an earlier attempt was interrupted after it had uploaded its backup. `new` is the backup
+    that the current attempt has taken, and `stored` lists those in the backup folder.
     """
     own = (each for each in stored if each.series == new.series)
     return max((each for each in own if due <= each.taken <= new.taken + SKEW_SECONDS), default=None)

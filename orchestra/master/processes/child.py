@@ -1,8 +1,8 @@
 """The program of a child process of a master (a control plane server) that runs as several processes.
 
-A child runs either an API server or the "control plane" in the narrow sense: the scheduler, the controllers,
-and the connections to the node daemons. Only one master at a time leads, and runs those. The parent process
-has the store and the listening socket, and starts this program in `process.py`.
+A child runs either an API server, or the scheduler, the controllers and the connections to the node agents.
+In this file, "control plane" means only the latter three. They run only on the master that is the leader.
+The parent process has the store and the listening socket, and starts this program in `process.py`.
 
 The arguments are the child's name, the parent's version, and three file descriptors: the link (a socket for
 calls between parent and child), the socket on which the parent hands over client connections, and the shared
@@ -59,8 +59,8 @@ log = logs.get_logger("processes")
 _PR_SET_PDEATHSIG: Final = 1
 # After this many intervals without a heartbeat from the parent, the child sends its clients to other masters.
 _REDIRECT_INTERVALS: Final = round(1.5 / EXCHANGE_SECONDS)
-# After this many, the child gives up leadership. It waits more than 3 s, because a parent that is merely
-# overloaded can remain the Raft leader for that long (see `busy_notifier.py`).
+# After this many, the child stops acting as the leader. An overloaded parent can be silent for 3 s and still
+# remain the Raft leader, so the limit is a little longer than that.
 _STEP_DOWN_INTERVALS: Final = round(3.2 / EXCHANGE_SECONDS)
 _PARENT_SILENT: Final = "the store of this master does not answer"
 
@@ -78,13 +78,14 @@ class Child:
         self._live = LiveSettings(settings)
         self._stop = asyncio.Event()
         self._silent_intervals = 0
-        # The master's copy of the cluster's cryptographic keys.
+        # The master's copy of the cluster's cryptographic keys. `hosts` are the names in its TLS certificate.
         keys = MasterKeys(settings.name, settings.key_file, startup.hosts, startup.keys)
         audit = LinkedAudit(settings.audit, link, MASTER_PREFIX + settings.name)
         # Authenticates, authorizes and rate-limits API calls. With `trusts_local`, root and the master's own
         # Unix user need no credentials on this machine.
         self._gate = Gate(keys, settings.caller_limits, audit, trusts_local=settings.trusts_local)
-        # From now on, collect the callers' use of their rate limits, to be shared in `exchange`.
+        # Rate limits apply to all processes together. `unshared` accumulates what callers use at this
+        # process, until `exchange` reports it.
         self._gate.usage.unshared = Charges()
         # The interface to the store, to the leader election and to the list of masters.
         self._backend = LinkedBackend(link, LinkedStore(link, revision), self._gate, startup.state)
@@ -103,17 +104,17 @@ class Child:
             supervisor = parts.supervisor
             # The port of the master's API, on which the parent listens.
             parts.port = startup.port
-            # Actors are the background tasks that a supervisor runs and restarts.
+            # Returns the status of the parent's background tasks, which are called actors.
             parts.parent_actors = lambda: backend.state.actors
-            # The controllers call this when this master becomes the leader. It returns True if all masters
-            # were stopped on purpose just before. Nodes that have not reconnected then do not count as
-            # crashed, since they were probably shut down too.
+            # Called when this master becomes the leader. It returns True if this is the first term after a
+            # graceful stop of all masters. Nodes that have not reconnected then count as shut down, and not
+            # as crashed.
             parts.consume_planned_stop = backend.election.consume_planned_stop
             # This is the built-in image registry. The parent tracks its uploads, since each request of an
             # upload may reach a different child.
             parts.registry.uploads = LinkedUploads(parts.registry.disk, self._link)
-            # Keeps this process from deleting the files of unfinished uploads ("drafts") as leftovers of an
-            # earlier run. They may still be in use, and the parent does that cleanup.
+            # If this were True, the registry would delete the files of all unfinished uploads ("drafts") as
+            # leftovers from before a restart, although other processes are still writing them.
             parts.registry.disk.has_old_drafts = False
             # These are the cluster's address ranges for pods and Services.
             parts.network.update(startup.state.ranges)
@@ -121,14 +122,14 @@ class Child:
             # Keeps this process's cache of the CustomResourceDefinitions current.
             supervisor.start("definitions", parts.objects.defined.run)
             if self._name == CONTROLLERS:
-                # This child is the one for the control plane. The runner runs it whenever this master leads.
+                # This child is the one for the control plane, which `runner` runs while this master leads.
                 runner = await load_runner(parts)
                 # The other processes forward calls for the control plane to this loopback address.
                 address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
                 supervisor.start("control-plane", runner.run)
                 if startup.parent_runs_control_plane:
-                    # The parent ran the control plane before it started children, and stops it when this
-                    # child reports that it is ready. Fill the informer caches first, to take over at once.
+                    # The parent has run the control plane so far, and stops it when this child calls
+                    # `report_ready`. Fill the informer caches before that, so that there is no gap.
                     await runner.caches_filled.wait()
             else:
                 address = ""
@@ -169,8 +170,7 @@ class Child:
             elif self._silent_intervals == _STEP_DOWN_INTERVALS and len(backend.names()) > 1:
                 # Setting this event ends the current term of leadership, which stops the controllers.
                 backend.election.leadership_uncertain.set()
-                # None means that no leader is known.
-                backend.election.update(None)
+                backend.election.update(leader=None)
 
     async def _all_metrics(self) -> Metrics:
         return merge_metrics(await self._link.call("scrape_all"))
@@ -200,7 +200,7 @@ class Child:
         return self._gate.usage.take_unshared()
 
     async def wait_for_trust_version(self, version: int) -> None:
-        """Waits until this process has at least this version of Trust, the record of the cluster's keys."""
+        """Waits until this process has loaded `version`, or a later one, of the cluster's CAs and keys."""
         await self._gate.keys.wait_for_newer(version - 1)
 
     async def scrape(self) -> Metrics:

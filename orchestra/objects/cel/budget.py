@@ -4,8 +4,8 @@ There are two measures. "Cost" is counted exactly as Kubernetes counts it. Some 
 cost although they take time or memory, such as comparing two large objects. Those are also counted as "work",
 which is Orchestra's own measure and has its own limit.
 
-Callers pass a CostBudget to `Program.evaluate`, which creates an EvalRun for the one evaluation. That method
-raises OutOfBudget (from `errors.py`) if the evaluation has used up the CostBudget.
+Callers pass a CostBudget to `Program.evaluate`, which creates an EvalRun for the one evaluation. If that
+evaluation uses up the CostBudget, `Program.evaluate` raises the exception OutOfBudget.
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 # Kubernetes' limits for one expression, and for all expressions of one object or one admission policy.
 CALL_COST_MAX: Final = 1_000_000
 REQUEST_COST_MAX: Final = 10_000_000
-# This much cost takes about ten milliseconds. Code on the event loop evaluates with this budget first, and
-# after OutOfBudget repeats the evaluation in a thread, because the full budget can take seconds.
+# This much cost takes about ten milliseconds. To avoid blocking the event loop, callers first evaluate with a
+# budget of this size. If it runs out, they evaluate again in a thread with the full budget.
 QUICK_COST: Final = 30_000
 
 # One unit of work is visiting one value, or creating this many characters of a string.
@@ -29,7 +29,7 @@ WORK_PER_COST: Final = 2
 class CostBudget:
     """The cost and work that several evaluations may spend in total.
 
-    After OutOfBudget, `cost_left` is negative.
+    Once either has run out, `Program.evaluate` sets `cost_left` to -1.
     """
 
     __slots__ = ("cost_left", "patterns", "work_left")
@@ -45,7 +45,8 @@ class CostBudget:
 class EvalLimitReached(Exception):
     """Aborts an evaluation that has no cost or work left.
 
-    It is not an EvalError, because `||` and `&&` ignore those if the other operand decides the result.
+    It is not an EvalError (an ordinary CEL error, such as a division by zero), because `||` and `&&` ignore
+    those if the other operand decides the result.
     """
 
 

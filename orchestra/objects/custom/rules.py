@@ -1,4 +1,4 @@
-"""The rules for writing a custom object, in addition to the rules for all metadata.
+"""The rules for writing a custom object, apart from the checks of metadata that apply to every kind.
 
 They cover the status subresource, validation against the schema, and warnings about finalizers.
 `orchestra.store.objects.custom.operations` calls them with objects in the request's API version. An object's
@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 
 def with_status_of(content: bytes, source: bytes) -> bytes:
-    """Returns `content` with the status of the content `source`, or without a status if `source` has none."""
+    """Returns `content` with its status replaced by that of `source`, or removed if `source` has none.
+
+    Both arguments are the content of an object, as encoded JSON.
+    """
     if content == source or (b'"status":' not in content and b'"status":' not in source):
         return content
     result = _parse_content(content)

@@ -1,13 +1,13 @@
 """The API strategy for ValidatingAdmissionPolicy: its rules for writes, and how it is printed.
 
 A ValidatingAdmissionPolicy holds CEL rules that API writes must satisfy. The base class in `strategy.py`
-documents each attribute and hook of a strategy, and its function `strategy_of` finds this module's `STRATEGY`
-by that name.
+documents each attribute and hook of a strategy. The API server uses the instance `STRATEGY`.
 
-Syntax checks return an error message, or None if the text is valid. `check_not_empty` reports an empty or
-false value as a missing field, and returns whether the value is set. `with_paths` yields each item of a list
-with its path, `PATH[INDEX]`. The module `webhooks` has the defaults and checks that webhook configurations
-and admission policies share.
+`errors.check(path, text, check)` calls a function such as `kind_name_problem`, and reports the message that
+it returns, if any. `check_required` also reports an empty text as missing. `check_not_empty` reports an empty
+or false value as missing, and returns whether the value is set. `with_paths` yields each item of a list with
+its path, `PATH[INDEX]`. The module `webhooks` has the defaults and checks that webhook configurations and
+admission policies share.
 """
 
 import re
@@ -60,9 +60,10 @@ class PolicyStrategy(Strategy[Policy]):
     """The strategy for ValidatingAdmissionPolicies."""
 
     update_requires_resource_version = True
-    # A write of the `status` subresource through Kubernetes' REST API updates no field of the metadata.
+    # The metadata fields that a REST write of the `status` subresource may also change: none.
     metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
+    # The field descriptions for `explain` and OpenAPI.
     docs = ADMISSION_DOCS
 
     def set_defaults(self, obj: Policy) -> None:
@@ -141,7 +142,7 @@ def _validate_audit_annotations(errors: FieldErrors, policy: Policy) -> None:
     keys = set[str]()
     for path, annotation in with_paths("spec.auditAnnotations", annotations):
         errors.check(f"{path}.key", f"{policy.metadata.name}/{annotation.key}", names.qualified_name)
-        errors.unique(f"{path}.key", annotation.key, keys)
+        errors.unique(f"{path}.key", annotation.key, seen=keys)
         value = annotation.valueExpression.strip()
         check_not_empty(errors, f"{path}.valueExpression", value, "valueExpression is not specified")
         if len(value.encode()) > _AUDIT_VALUE_BYTES_MAX:

@@ -88,7 +88,7 @@ class Workload:
 
     @property
     def can_spare_one(self) -> bool:
-        """Whether a pod may be evicted merely to give it a better node."""
+        """Whether the rebalancer may evict one of the pods, so that it is recreated on a better node."""
         return self.is_settled and self.replicas > 1
 
     def has_fewer_ready_pods(self, ready_before: int) -> bool:

@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-# Longer queries are cut off at this size. A query with the longest name and the usual EDNS options takes less
-# than half of it.
+# The server ignores the bytes of a query beyond this size. A query with the longest name and the usual EDNS
+# options takes less than half of it.
 QUERY_BYTES: Final = 1024
 
 
@@ -29,11 +29,11 @@ class DnsServerSettings(NamedTuple):
     lookup_s: float = 4.0
     # How long a client waits for a resolver before it gets an expired answer from the cache (RFC 8767).
     stale_after_s: float = 1.8
-    # How long a client waits once all resolvers have been found not to reply at all. It then gets an expired
-    # answer from the cache, or SERVFAIL.
+    # How long a client waits while the resolvers seem to be down: a test query has timed out, and none has
+    # replied since. The client then gets an expired answer from the cache, or SERVFAIL.
     silent_wait_s: float = 0.2
-    # How long the server may answer repeated queries with the same cached bytes, if the reply has TTLs that
-    # count down or records in random order. It then builds the reply again, with new TTLs or a new order.
+    # The server caches encoded replies. This is the longest time for which it keeps one that must vary: a
+    # resolver's answer, whose TTLs count down, or an answer with several records, whose order is shuffled.
     reuse_s: float = 1.0
     # How many queries may wait for a resolver. One client may have half of them.
     waiting_max: int = 512

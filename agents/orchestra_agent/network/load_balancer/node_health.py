@@ -1,11 +1,11 @@
-"""Builds the responses of kube-proxy's health endpoints, which the node's daemon serves in its place.
+"""Builds the responses of kube-proxy's health endpoints. Orchestra's node agent does kube-proxy's job.
 
 A cloud's load balancer probes `/healthz` on the health port, 10256, to choose the nodes that get connections.
-The status port is 10249. `health_ports.py` listens on both, and imports this module at the first request.
+The status port, 10249, is kube-proxy's loopback port for `/proxyMode`. `health_ports.py` listens on both.
 
-ServiceHealth tells whether the node forwards the traffic of Services as it should. If it does not,
-`failing_since` is the Unix time since which it has failed to. `is_leaving` means that the node is about to be
-deleted. `mode` is "nftables" or "userspace", and `ip_versions` has the node's IP families: 4, 6 or both.
+In ServiceHealth, `is_healthy` means that the node has received the Services and set up their forwarding.
+`failing_since` is the Unix time since which it is unhealthy, or None. `is_leaving` means that the node is
+about to be deleted. `mode` is "nftables" or "userspace". `ip_versions` has the node's IP families, 4 or 6.
 
 Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
 """

@@ -1,8 +1,8 @@
-"""The Prometheus metrics of the agent (the node daemon), named as in the kubelet and cAdvisor.
+"""The Prometheus metrics of the node agent, named as in the kubelet and cAdvisor.
 
-`serve` offers them on the agent's own metrics port, and `metering.py` sends them to the control plane on
-request. The `PodRegistry` has one *worker* for each pod of the node, which runs the pod and holds its state.
-The `Runtime` is the container runtime.
+`serve` offers them on the agent's own metrics port. The control plane can also request them from the agent.
+The `PodRegistry` has one *worker* for each pod of the node, which runs the pod and holds its state. The
+`Runtime` is the container runtime, and the module `facts` reads the machine's CPU count and memory.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ _MEMORY = "Current working set in bytes."
 async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> Metrics:
     """Collects the metrics of the node called `name`. Raises: RuntimeFailure."""
     metrics = Metrics()
-    # The keys are the uids of pods, and the runtime's names for containers.
+    # The CPU and memory usage of each pod, by its uid, and of each container, by its name in the runtime.
     usage = await runtime.stats()
     states: Counter[str] = Counter()
     for worker in registry:
@@ -40,9 +40,10 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
                 states["exited"] += 1
             else:
                 states["created"] += 1
-            # `plan` is the container's fixed description, and `run` numbers its starts. `runner.name` builds
-            # the runtime's name for this run of the container.
-            found = usage.get(worker.runner.name(state.plan.name, state.run))
+            # `state.plan.name` is the container's name in the pod spec. `state.run` increases at each
+            # restart.
+            name_in_runtime = worker.runner.name(state.plan.name, state.run)
+            found = usage.get(name_in_runtime)
             if found is None:
                 continue
             labels = {**pod, "container": state.plan.name}

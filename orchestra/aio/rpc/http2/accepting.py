@@ -32,7 +32,7 @@ _LOG_SECONDS: Final = 10.0
 # The time for handshakes in one event loop iteration. A handshake has two steps of 1 to 3 ms each: handling
 # the ClientHello, and handling the client's reply to the server's answer.
 _HANDSHAKE_BUDGET_SECONDS: Final = 0.006
-# With more connections than this, each further TLS connection uses small buffers.
+# Above this many connections, new TLS connections process data in small chunks: slower, but in less memory.
 _LARGE_BUFFER_CONNECTIONS_MAX: Final = 256
 # How many additional connections are taken from the kernel's queue in one event loop iteration. That happens
 # only while fewer than _EAGER_ACCEPT_PENDING_MAX connections are pending.
@@ -63,14 +63,14 @@ class Acceptor:
         tls: None for plain text only.
         connections: the server's established connections. Only their number is used.
         connections_max: the limit for established and pending connections together.
-        make_room: closes an established connection that matters less than a new one, and returns whether it
-            did.
+        make_room: called at that limit. It tries to close an established connection, such as the oldest
+            unauthenticated one, and returns whether it did.
         Raises: UsageError for unusable certificates.
         """
         self.make_http1 = make_http1
         self.make_room = make_room or (lambda: False)
-        # A server that runs in several processes sets this. It is offered each connection with its first
-        # bytes, and returns True if it has passed the connection to another of these processes.
+        # A callback that a server with several processes sets. It gets each new connection and its first
+        # bytes, and returns True if it has passed the socket to another process, which then serves it.
         self.divert: Callable[[asyncio.BaseTransport, bytes], bool] | None = None
         # The queue of connections whose TLS handshake has not begun, with the received ClientHello.
         self.new_handshakes: dict[PendingConnection, bytes] = {}
@@ -105,7 +105,8 @@ class Acceptor:
 
         self.context = server_context(tls)
         if self.make_http1 is not None:
-            # Offers HTTP/1.1 in ALPN, and allows TLS 1.2.
+            # For browsers and REST clients: offers HTTP/1.1 in ALPN, and lowers the minimum version to TLS
+            # 1.2.
             serve_web_clients(self.context)
         self.allows_plain_text = tls.allows_plain_text
 
@@ -139,7 +140,7 @@ class Acceptor:
             try:
                 connected, _ = listener.accept()
             except OSError:
-                # No connection is waiting. The event loop's own next accept will meet any other error too.
+                # Usually no connection is waiting. Other errors are left to the event loop's own accept call.
                 return
             task = asyncio.get_running_loop().create_task(self._adopt(connected))
             self._adopting.add(task)
@@ -188,7 +189,7 @@ class Acceptor:
         log.warning(
             "refused a connection",
             peer=peer_of(transport),
-            # For a TLS failure, `advice` adds how to fix it.
+            # `advice` returns `why` followed by a suggested fix if it is a known TLS failure, or else "".
             why=causes.advice(why) or why,
             unlogged_before=count,
         )
@@ -243,13 +244,13 @@ class PendingConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         acceptor = self._acceptor
         if self._tls is not None:
-            # Pause, so that an end-of-file cannot be handled before this queued data.
+            # Stop reading until `begin` handles this data, so that the client's close cannot overtake it.
             self._transport.pause_reading()
             acceptor.queue_handshake(self, data, has_begun=True)
             return
         if self in acceptor.new_handshakes:
-            # The ClientHello comes in several reads. Reading was not paused after the first, in order to
-            # notice a client that disconnects while it is queued.
+            # This is a further part of a ClientHello that is still queued, so stop reading. After the first
+            # part, reading continued in order to notice a client that disconnects while it waits.
             self._transport.pause_reading()
         elif acceptor.divert is not None and acceptor.divert(self._transport, data):
             self.abort()
@@ -285,7 +286,7 @@ class PendingConnection(asyncio.Protocol):
             tls.data_received(data)
             return
         if acceptor.allows_plain_text:
-            self._finish("" if data[0] != _TLS else "it uses TLS, and this port has none")
+            self._finish(why="" if data[0] != _TLS else "it uses TLS, and this port has none")
         else:
             self._finish("it does not use TLS, which this port requires")
             transport.close()
@@ -298,7 +299,7 @@ class PendingConnection(asyncio.Protocol):
         if self._tls is not None:
             self._tls.connection_lost(error)
         # Nothing is logged, because the client may only have checked whether the port is open.
-        self._finish("")
+        self._finish(why="")
 
     def _finish(self, why: str) -> None:
         """Ends the pending state. `why` is the reason for a refusal, which is logged, or else ""."""
@@ -322,4 +323,4 @@ class PendingConnection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Closes the connection without logging anything."""
-        self.refuse("")
+        self.refuse(why="")

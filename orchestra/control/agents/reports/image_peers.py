@@ -1,8 +1,9 @@
-"""Tracks which nodes can serve which images of the masters' registry, so that nodes can pull from each other.
+"""Tracks which nodes can serve which images, so that nodes can pull from each other.
 
-The table lives only in the memory of the leader, the master that serves all agents (the nodes' daemons).
-Their reports fill it, and the gRPC call FindImage reads it for a node that wants to pull an image. An image
-is identified as REPOSITORY@DIGEST, and a report lists the images that its node serves in `shared`.
+This covers the images of Orchestra's built-in registry, which runs on the masters. The table lives only in
+the memory of the leading master, to which all node agents report. The field `shared` of a report lists the
+images that its node serves, as REPOSITORY@DIGEST. A node that wants to pull an image queries the table with
+the gRPC call FindImage.
 """
 
 import ipaddress
@@ -16,7 +17,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # How many nodes are returned for one image.
 _PEERS: Final = 3
-# The random path prefix under which a node serves its layers. The pattern is compiled at its first use.
+# The format of `report.secret`, a random token with which the URL paths of a node's image server begin.
 _SECRET: Final = lazy_pattern(r"[0-9a-f]{32}")
 
 

@@ -1,8 +1,8 @@
 """Reads and writes the scale subresource of the workload that a HorizontalPodAutoscaler scales.
 
-This *target* (spec.scaleTargetRef) is a built-in or custom object in the cluster's own store, or an object of
-an aggregated API server, whose kind is a `RemoteKind`. A `Resource` is one served API version of a kind in
-that store. `resource.stored` describes the kind itself, and is the same for all of its versions.
+This *target* (spec.scaleTargetRef) is a built-in or custom object, or else an object of an aggregated API
+server, whose kind is a `RemoteKind`. A `Resource` is a built-in or custom kind in one API version.
+`resource.stored` is the `Kind` that all its versions share, by which the ObjectStore finds the objects.
 `resource.scalable` is whether the version has the scale subresource.
 """
 
@@ -36,7 +36,7 @@ class ScaleTargets:
         self._apis = apis
 
     def resource(self, reference: v2.CrossVersionObjectReference) -> Resource | RemoteKind:
-        """Returns the resource that a reference names. As in Kubernetes, any version of the group counts.
+        """Returns the resource that a reference names, or else the same kind in another version of the group.
 
         Raises: NotFound.
         """
@@ -57,16 +57,16 @@ class ScaleTargets:
         namespace = autoscaler.metadata.namespace
         reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
-            # The store knows no such kind. It may have been defined so recently that `defined`, this server's
-            # cache of the CustomResourceDefinitions, has not seen it yet.
+            # The kind may be defined by a very new CustomResourceDefinition. Wait until `defined`, this
+            # server's cache of those, is current.
             await self._objects.defined.catch_up()
         resource = self.resource(reference)
         # A user who may create autoscalers in one namespace must not be able to scale cluster-scoped objects.
         if not resource.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
         if isinstance(resource, RemoteKind):
-            # The remote server may be slow. During this block, the controller's worker pool may start another
-            # worker for the other autoscalers. The context variable AUTHOR identifies the current controller.
+            # The remote server may be slow. `waiting()` lets the running controller (AUTHOR, a context
+            # variable) start an extra worker task meanwhile, so that other autoscalers are not delayed.
             with AUTHOR.get().waiting():
                 return await self._apis.client.scale(resource, namespace, reference.name)
         return await self._objects.scale(resource.stored, namespace, reference.name, _version(resource))

@@ -4,10 +4,11 @@ Each change addresses one RejectionReason. That has a `kind` such as "taint" or 
 names the taint, resource, label requirement, port or topology key concerned. `search.py` combines the
 changes, and simulates them to see whether they help.
 
-The "subject" is the pod or workload that the user asks about, and its `source` is that API object. Its
-`placed` pods have a node, and its `outdated` pods are of an old revision. The "model" is a simulated copy of
-the cluster, and `model.view` is the scheduler's state of its nodes. A "shape" has the fields of a pod that
-affect scheduling. `Usages` are the metrics of the running pods, by uid.
+The "subject" is the pod or workload that the user asks about. `subject.source` is its API object,
+`subject.placed` are its pods that have a node, and `subject.outdated` are its pods of an old revision.
+
+The "model" is a simulated copy of the cluster, and `model.view.nodes` has the scheduler's state of each node.
+A "shape" has the fields of a pod that affect scheduling. `Usages` are the metrics of running pods, by uid.
 """
 
 import shlex
@@ -70,8 +71,8 @@ class ProposedChange:
     # An imperative in lower case, such as "uncordon node-2".
     text: str
     impact: ChangeImpact
-    # The arguments of the `orchestra` command that makes the change. It is empty if there is none, and for an
-    # `edit`, because `commands_of` combines all edits into one command.
+    # The arguments of the `orchestra` command that makes the change, or empty if there is none. A change that
+    # sets the field `edit` has none, because `commands_of` builds one command for all such changes.
     command: Sequence[str] = ()
     # One of these three is set. It applies the change in a simulation: to the pods' spec, to the cluster, or
     # to the workload's replicas or rollout strategy.
@@ -105,6 +106,7 @@ def commands_of(
             )
         else:
             manual_note = f"in the manifest of {target_of(subject.source)}, which has to be created again"
+    # Omit `-n NAMESPACE` for the default namespace.
     lines = [words[:-2] if tuple(words[-2:]) == ("-n", namespace) else words for words in lines]
     # `subject.flags` are the flags with which the user has chosen the cluster.
     return [shlex.join(["orchestra", *words, *subject.flags]) for words in lines], manual_note
@@ -123,7 +125,7 @@ def changes_for_blocker(reason: RejectionReason) -> Iterator[ProposedChange]:
 
 
 class ChangeProposer:
-    """Proposes changes for one pod. The model must be in the state in which that pod is scheduled."""
+    """Proposes changes for one pod. `model` must show the cluster as the scheduler sees it for that pod."""
 
     def __init__(
         self,
@@ -140,7 +142,10 @@ class ChangeProposer:
         self._subject_uids = {each.metadata.uid for each in (*subject.placed, *subject.outdated)}
 
     def changes(self, reason: RejectionReason, node: str) -> Iterator[ProposedChange]:
-        """Yields the changes for one reason of a node, except lowering the pod's own requests."""
+        """Yields the changes that might remove one reason for which `node` rejects the pod.
+
+        It never proposes to lower the requests of the pod itself.
+        """
         match reason.kind:
             case "cordon":
                 uncordon = _node_change(node, partial(_remove_taints, keys=(UNSCHEDULABLE_TAINT,)))
@@ -190,7 +195,7 @@ class ChangeProposer:
 
             def end(model: SimulatedCluster) -> None:
                 for uid in uids:
-                    model.set_pod(uid, None)
+                    model.set_pod(uid, pod=None)
 
             yield ProposedChange(
                 f"wait for the end of {names} on {node}", ChangeImpact.WAIT, edit_cluster=end
@@ -219,13 +224,14 @@ class ChangeProposer:
 
     def _volume_changes(self, node: str) -> Iterator[ProposedChange]:
         """Yields a move of the pod's volume to the node, if exactly one of its volumes is elsewhere."""
-        # The simulated claims and volumes. It is None if no pod has claims, or the claims are not known.
+        # The claims and volumes of the simulated cluster, or None if there is no information about any.
         storage = self._model.snapshot.storage
         if storage is None:
             return
         namespace = self._pod.metadata.namespace
         nodes = self._model.view.nodes
-        # `claim_nodes` gives the node that has the data of each claim that can be moved.
+        # Orchestra can move the volumes that it has provisioned between nodes. `claim_nodes` maps each of the
+        # pod's claims with such a volume to the node that has its data.
         elsewhere = {
             claim: source for claim, source in storage.claim_nodes(self._pod).items() if source != node
         }
@@ -238,15 +244,15 @@ class ChangeProposer:
                 f"move the data of the claim {claim} to {node}",
                 ChangeImpact.WIDE,
                 ("volume", "move", claim, "--to", node, "-n", namespace),
-                # `storage.moved` is a context manager that simulates the move. `during_trial` enters it, and
-                # exits it when the simulation of this combination of changes ends.
+                # `storage.moved` is a context manager inside which the volume appears to be on `node`.
+                # `during_trial` keeps it entered while one combination of changes is simulated.
                 edit_cluster=lambda model: model.during_trial(storage.moved(namespace, claim, node)),
             )
 
     def _resize_other_pod(self, reason: RejectionReason, node: str) -> Iterator[ProposedChange]:
         """Yields a resize of another pod on the node that frees just enough of the scarce resource.
 
-        It picks the pod whose lowered request would still exceed its measured usage by the most.
+        Among the pods that could free that much, it picks the one left with the most unused request.
         """
         resource = reason.key
         # The new request is a multiple of this step. Amounts are integers, such as millicores or bytes.
@@ -294,7 +300,10 @@ class ChangeProposer:
 
 
 def _is_system_key(key: str) -> bool:
-    """Whether the system manages a label or a taint. Administrators set node roles and topology labels."""
+    """Whether Kubernetes or Orchestra manages a label or taint key.
+
+    `node-role.*` and `topology.*` keys do not count, since administrators set them.
+    """
     return any(prefix in key for prefix in _SYSTEM_PREFIXES) and not key.startswith(
         ("node-role.", "topology.")
     )

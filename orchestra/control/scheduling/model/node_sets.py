@@ -14,7 +14,7 @@ NodesByValue: TypeAlias = dict[int, NodeSet]
 
 K = TypeVar("K", bound=Hashable)
 
-# A ChangeLog keeps at least this many changes. A cache that is further behind may have to be rebuilt.
+# A ChangeLog keeps at least this many of the latest changes.
 CHANGES_KEPT: Final = 20_000
 
 
@@ -37,10 +37,7 @@ def union(sets: Iterable[NodeSet]) -> NodeSet:
 
 
 def toggle_nodes(sets: dict[K, NodeSet], key: K, nodes: NodeSet) -> None:
-    """Adds nodes to `sets[key]` if it has none of them, or removes them if it has them all.
-
-    A key whose set becomes empty is deleted.
-    """
+    """Flips the membership of each of `nodes` in `sets[key]`. A key whose set becomes empty is deleted."""
     if toggled := sets.get(key, 0) ^ nodes:
         sets[key] = toggled
     else:
@@ -74,7 +71,7 @@ def map_values(by_value: NodesByValue, convert: Callable[[int], int]) -> NodesBy
 
 
 class ChangeLog:
-    """A log of the numbers of changed nodes, for the scheduler's caches of results about nodes.
+    """A log of which nodes have changed, for the scheduler's caches of results about nodes.
 
     Each cache remembers the `position` that it has read up to, and catches up only when it is next used.
     """

@@ -2,8 +2,7 @@
 
 These rules apply wherever in the schema a keyword occurs. `structure.py` walks the schema, and calls
 `check_keyword` for each keyword that is set. `Props` is the protobuf message of a schema, JSONSchemaProps.
-The keys of PYTHON_TYPES are the valid values of the keyword `type`. FieldErrors collects the errors, like
-Kubernetes' field.ErrorList.
+FieldErrors collects the errors, like Kubernetes' field.ErrorList.
 """
 
 import math
@@ -42,7 +41,7 @@ def check_keyword(errors: FieldErrors, schema: Props, path: str, keyword: str, v
 def _is_json(raw: bytes) -> bool:
     """Whether the bytes are JSON with finite numbers and at most DEPTH_MAX levels of nesting."""
     try:
-        # `large_json.loads` returns the same as `json.loads`, but avoids holding the GIL for long.
+        # `large_json.loads` is like `json.loads`, but lets other threads run while it parses a large text.
         level = [large_json.loads(raw or b"null")]
     except (ValueError, RecursionError):
         return False
@@ -59,6 +58,7 @@ def _is_json(raw: bytes) -> bool:
 
 
 def _check_type(errors: FieldErrors, schema: Props, path: str) -> None:
+    # PYTHON_TYPES is keyed by the names of the OpenAPI types, such as "string".
     if schema.type not in PYTHON_TYPES:
         errors.not_supported(f"{path}.type", schema.type, PYTHON_TYPES)
     if schema.type == "null":
@@ -71,11 +71,13 @@ def _check_unique_items(errors: FieldErrors, schema: Props, path: str) -> None:
 
 
 def _check_items(errors: FieldErrors, schema: Props, path: str) -> None:
+    # `jSONSchemas` is set if `items` is a list of schemas.
     if schema.items.jSONSchemas:
         errors.forbidden(f"{path}.items", "items must be a schema object and not an array")
 
 
 def _check_additional_properties(errors: FieldErrors, schema: Props, path: str) -> None:
+    # The keyword is either a boolean, which is in the field `allows`, or a schema.
     additional = schema.additionalProperties
     if schema.properties and (not additional.allows or additional.HasField("schema")):
         errors.forbidden(
@@ -91,7 +93,8 @@ def _check_preserve_unknown_fields(errors: FieldErrors, schema: Props, path: str
 def require_value(errors: FieldErrors, path: str, value: str, wanted: str, condition: str) -> bool:
     """Reports an error unless a keyword has the value that another keyword requires. Returns whether it has.
 
-    condition: the end of the message, after "must be ... if".
+    condition: completes the message "must be WANTED if CONDITION", as in "x-kubernetes-map-type is
+    specified".
     """
     if not value:
         errors.required(path, f"must be {wanted} if {condition}")

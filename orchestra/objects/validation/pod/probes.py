@@ -1,11 +1,11 @@
 """Validates a container's probes and lifecycle hooks, for `containers.py`.
 
-A *lenient* error, which is reported through `errors.lenient`, rejects only writes through Kubernetes' REST
-API. Writes by Orchestra's controllers or through its own gRPC API succeed, and a gRPC client gets a warning,
-because the earlier release 0.4.0 accepted such objects.
+An error that is reported through `errors.lenient` is *lenient*: Orchestra 0.4.0 accepted such objects, so
+its own gRPC API still stores them, with a warning, and so do its controllers. Only writes through Kubernetes'
+REST API are rejected.
 
-`with_kubernetes_path` returns a view of `errors` for a field whose errors Kubernetes reports at another path
-than we do. A *port reference* is a port's number or name.
+`errors.with_kubernetes_path(path, kubernetes_path)` returns a collector that adds to `errors`, but REST
+clients see its errors for `path` at `kubernetes_path`. A *port reference* is a port's number or name.
 """
 
 from orchestra.objects import names
@@ -113,4 +113,5 @@ def _validate_http_get(errors: FieldErrors, action: core.HTTPGetAction, path: st
         name_path = f"{path}.httpGet.httpHeaders[{index}].name"
         at_list = errors.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
         # A missing name is always an error, but a malformed one is only a lenient error.
-        (at_list.lenient if header.name else at_list).check(name_path, header.name, names.header_name)
+        collector = at_list.lenient if header.name else at_list
+        collector.check(name_path, header.name, check=names.header_name)

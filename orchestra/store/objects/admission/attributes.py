@@ -5,13 +5,13 @@ that a webhook or a policy may match. It provides the request's objects as JSON,
 AdmissionRequest.
 
 A "form" (a `Resource`) is a kind in one API version, such as HorizontalPodAutoscaler in `autoscaling/v1`.
-All forms of a kind serve the same objects, and `form.stored` is the `Kind` in the storage version.
-`form.resource` is the name for error messages, such as `deployments.apps`. With `matchPolicy: Equivalent`, a
-rule may match a request in another form than the request's own, and the objects are then converted.
-`document_of` converts an object to its JSON in a form, and `object_of` decodes such JSON.
+All forms of a kind serve the same objects. `form.stored` is the `Kind` that they share, which describes the
+objects as they are stored. With `matchPolicy: Equivalent`, a rule may match a request in another form than
+the request's own, and the objects are then converted. `document_of` converts an object to its JSON in a form,
+and `object_of` decodes such JSON.
 
-`run_in_thread_if_long(is_long, step)` runs a step that has no I/O, in a thread if `is_long`. `weight_of`
-estimates how slow an object is to process, as the size in bytes of a plain text that takes equally long.
+`run_in_thread_if_long(is_long, step)` calls the function `step`, in a thread if `is_long`. `weight_of`
+returns an object's encoded size in bytes, or more if it has many small values, which are slow to process.
 """
 
 import math
@@ -74,6 +74,7 @@ class Attributes:
     author: Author
     # The webhooks and policies that review the request.
     snapshot: ConfigurationSnapshot
+    # All kinds that the API server serves, with their forms.
     kinds: Registry
     convert: Convert
     # Reads and caches the other objects that a review needs, such as the request's Namespace.
@@ -81,8 +82,8 @@ class Attributes:
     # The write request that is being reviewed. `lookups` records in it the revision of each object that it
     # returns, and the write commits only if those objects are unchanged.
     lookup_request: LookupRequest
-    # The new and the old object: messages of the stored kind, or of `subresource_type` if that is set. For a
-    # CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only an update and a delete have `old`.
+    # The new and the old object, as protobuf messages of the type `form.stored`, or else `subresource_type`.
+    # For a CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only updates and deletes have `old`.
     obj: Any = None
     old: Any = None
     # Set for a subresource whose object is not of the resource's kind, such as a Scale or an Eviction.
@@ -94,14 +95,14 @@ class Attributes:
     warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
     # The event loop time by which all of the request's webhooks must have responded.
     webhook_deadline: float = math.inf
-    # Makes its argument, the object as a mutating webhook has patched it, the object to be written, and
-    # updates `obj`. `reviewing.py` sets this callback. Raises: BadRequest.
+    # Called with the object that a mutating webhook has patched. It replaces both the object that will be
+    # written and `obj`. `reviewing.py` sets this callback. Raises: BadRequest.
     set_object: Callable[[Any], None] = field(init=False)
     # Checks that `snapshot` and the objects from `lookups`, which come from caches, are current. Otherwise it
     # raises an exception that restarts the write. It is awaited before any webhook is called.
     check_preconditions: Callable[[], Awaitable[None]] = _already_current
-    # Two caches, keyed by (form, whether it is the old object). Their values are (object, its JSON) and
-    # (JSON, its bytes). An entry is stale once a webhook's patch has replaced the first item of its pair.
+    # Two caches, keyed by (form, whether it is the old object). Each value is (input, result): an object and
+    # its JSON, or JSON and its bytes. A result is reused only for the identical input.
     _documents: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
     _encoded: dict[tuple[Resource, bool], tuple[Json | None, bytes]] = field(default_factory=dict)
 
@@ -235,14 +236,16 @@ class Attributes:
     def annotate(self, key: str, value: str, *, quoted: Kind | None = None) -> None:
         """Adds an annotation to the request's audit event.
 
-        quoted: set it if `value` reveals part of an object, such as a Secret, to that object's kind. The
-            annotation is then dropped unless the audit log also includes the bodies of objects of that kind.
+        quoted: the kind of the object that `value` quotes from, if any. For example, a webhook's patch of a
+            Secret contains the Secret's data. Such an annotation is added only if the audit log may record
+            the contents of objects of that kind.
         """
         self.author.annotate(key, value, quoted)
 
     def forbidden(self, why: str) -> Forbidden:
         """Returns an error such as `pods "web" is forbidden: WHY`."""
         name = self.name or (self.obj.metadata.generateName if hasattr(self.obj, "metadata") else "")
+        # `form.resource` is a name such as `deployments.apps`.
         return forbidden(self.form.resource, name, why)
 
 

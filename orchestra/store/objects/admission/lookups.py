@@ -5,7 +5,7 @@ holds while the entry is current. The write's transaction checks it. If it fails
 and retries. So admission nearly never reads the store, and yet no API server acts on an outdated entry.
 
 The store has etcd's data model: `Compare`, `Range` and `KeyValue` correspond to etcd's messages, and the
-target MOD is a key's mod_revision. `GuardedStore` is the client through which the store is read here.
+target MOD is a key's mod_revision. `GuardedStore` is the store's client, which puts a deadline on each call.
 """
 
 from collections.abc import Callable, Sequence
@@ -68,23 +68,23 @@ class LookupCache:
             kv = await self._store.get(key)
             unchanged = Compare(key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision if kv else 0)
             entry = self._remember(key, kind, [kv] if kv else [], [unchanged])
-        # If two plugins got different results, keep the earlier precondition, which will fail the
-        # transaction.
+        # An earlier lookup of this key by the same request keeps its precondition. If the object has changed
+        # since that lookup, the transaction must fail.
         request.preconditions.setdefault(key, entry.comparisons)
         if entry.objects:
             found: ObjectT = entry.objects[0]
             return found
         if request.dry_run:
-            # When a client dry-runs several manifests, an earlier one may define this object, but a dry run
-            # stores nothing. So the client sends the objects that it plans to create along with the request.
+            # A dry run stores nothing, so an object that an earlier manifest of the same dry run defines is
+            # not in the store. Orchestra's client sends such "planned" objects along with the request.
             return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 
     async def get_uncached(self, kind: Kind[ObjectT], name: str) -> ObjectT | None:
         """Reads a cluster-scoped object from the store, or returns None. It adds no precondition.
 
-        Use this if the result decides whether the client gets a warning, such as "the IngressClass does not
-        exist". A warning based on an outdated cache entry would remain even after the write was retried.
+        Use this to decide on a warning for the client, such as "the IngressClass does not exist". With `get`,
+        an outdated entry could cause a wrong warning, and retrying the write does not take a warning back.
         """
         kv = await self._store.get(kind.key("", name).encode())
         return self._decoder.decode(kind, kv) if kv else None
@@ -100,7 +100,8 @@ class LookupCache:
 
         A result of more than _COMPARED_MAX objects does not become a precondition.
 
-        only: filters the objects. It must be the same in all calls for a kind, because the result is cached.
+        only: filters the objects; by default all pass. It must be the same in all calls for a kind, because
+            the result is cached.
         """
         prefix = kind.key(namespace, "").encode()
         entry = self._entries.get(prefix)

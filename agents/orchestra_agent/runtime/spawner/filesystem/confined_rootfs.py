@@ -1,14 +1,14 @@
 """Builds the root file system of a "confined" container, which runs a program installed on the node.
 
-A container is confined if it has no image, and its pod's Kubernetes namespace enforces the Pod Security level
-baseline or restricted, so that it must not see the node's files. Its root is empty except for the node's
-programs, libraries and parts of /etc, whose paths the node agent lists. Its /sys has none of the file systems
-that the node mounts there, and only the container's own cgroups. `rootfs.py` calls these functions between
-fork and exec.
+Unlike Kubernetes, Orchestra can run a container without an image, on the node's own files. Such a container
+is confined if its pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. Its root
+is then empty except for the node's programs, libraries and parts of /etc, whose paths the node agent lists.
+Its /sys is a fresh sysfs, without the node's mounts below it (such as debugfs), and with only the container's
+own cgroups. `rootfs.py` calls these functions between fork and exec.
 
 `NodeRootfs` has what the roots of all containers share: the `mount_point` at which each one is assembled, a
-`directory` for temporary files, the `hidden` data directories of Orchestra, and the `masked` paths of the
-kernel's file systems. To `mask` a path is to mount an empty file or directory over it.
+`directory` for temporary files, the `hidden` data directories of Orchestra, and the `masked` paths, such as
+/sys/firmware. To `mask` a path is to mount an empty file or directory over it.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ from orchestra_agent.runtime.spawner.linux.syscalls import (
 )
 
 _NOBODY = 65534
+# The source argument of mount(2) for file systems without a device. It is only a label in /proc/mounts.
+_SOURCE_LABEL = "orchestra"
 # The directories that are created empty: (path, mode).
 _EMPTY_DIRECTORIES = (
     ("/tmp", 0o1777), ("/run", 0o755), ("/run/lock", 0o1777), ("/var", 0o755), ("/var/tmp", 0o1777),
@@ -80,11 +82,11 @@ def _mount_readable_files(path: str, target: str, empty_layer: str) -> None:
     try:
         source, empty, mount_point = (f"/proc/self/fd/{fd}" for fd in fds)
         with _as_nobody():
-            mount("orchestra", mount_point, "overlay", MS_RDONLY | MS_NODEV, f"lowerdir={source}:{empty}")
+            mount(_SOURCE_LABEL, mount_point, "overlay", MS_RDONLY | MS_NODEV, f"lowerdir={source}:{empty}")
     except OSError:
         # There is no overlayfs, or it does not support this file system. This bind mount is read-only too,
         # but does not hide the files that `nobody` may not read.
-        mount(path, target, "", MS_BIND | MS_REC)
+        mount(path, target, flags=MS_BIND | MS_REC)
         syscalls.mount_read_only(target)
     finally:
         for fd in fds:
@@ -96,7 +98,8 @@ def _as_nobody() -> Iterator[None]:
     """Makes the kernel check access to files as for the user nobody. The right to mount stays."""
     groups = os.getgroups()
     os.setgroups([])
-    before = syscalls.set_file_user(_NOBODY, _NOBODY)
+    # This calls setfsuid(2) and setfsgid(2), and returns the old ids.
+    before = syscalls.set_file_user(user=_NOBODY, group=_NOBODY)
     try:
         yield
     finally:
@@ -111,7 +114,8 @@ def mount_sys(node: NodeRootfs, group: str) -> None:
     for path in node.masked:
         if path.startswith("/sys/"):
             mask(root + path)
-    # The directory of the container's cgroup, by the mount point of each hierarchy in which it has one.
+    # For each cgroup hierarchy, `own_groups` gives its mount point and the directory of this process's
+    # cgroup. Keep the hierarchies in which that is the container's cgroup.
     own = {
         point: path
         for point, path in cgroupfs.own_groups("/proc/self").values()
@@ -121,17 +125,18 @@ def mount_sys(node: NodeRootfs, group: str) -> None:
         return
     if _CGROUP_ROOT in own:
         # cgroup v2 has one hierarchy, which is mounted at /sys/fs/cgroup itself.
-        mount(own[_CGROUP_ROOT], root + _CGROUP_ROOT, "", MS_BIND)
+        mount(own[_CGROUP_ROOT], root + _CGROUP_ROOT, flags=MS_BIND)
     else:
-        mount("orchestra", root + _CGROUP_ROOT, "tmpfs", MS_NOSUID_NODEV_NOEXEC, "mode=755")
+        mount(_SOURCE_LABEL, root + _CGROUP_ROOT, "tmpfs", MS_NOSUID_NODEV_NOEXEC, "mode=755")
         for point, path in own.items():
             name = os.path.basename(point)
             os.mkdir(f"{root}{_CGROUP_ROOT}/{name}")
-            mount(path, f"{root}{_CGROUP_ROOT}/{name}", "", MS_BIND)
+            mount(path, f"{root}{_CGROUP_ROOT}/{name}", flags=MS_BIND)
             if "," in name:
                 # A hierarchy such as "cpu,cpuacct" also gets a link for each of its controllers.
                 for controller in name.split(","):
                     os.symlink(name, f"{root}{_CGROUP_ROOT}/{controller}")
     syscalls.mount_read_only(root + _CGROUP_ROOT)
-    # Then /proc/self/cgroup agrees with these mounts, and programs find their limits.
+    # In a new cgroup namespace, /proc/self/cgroup shows the container's cgroup as "/". That matches these
+    # mounts, so programs find their limits.
     syscalls.unshare(syscalls.CLONE_NEWCGROUP)

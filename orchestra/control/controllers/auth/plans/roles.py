@@ -1,7 +1,7 @@
 """Computes the desired default RBAC roles and bindings, and the rules of aggregated ClusterRoles.
 
-These are pure functions. The controller in `auth.roles` passes them the cached objects, and writes the
-objects that they return.
+These are pure functions. The controller in `controllers/auth/roles.py` passes them the cached objects, and
+writes the objects that they return.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,7 +18,7 @@ def plan(
 ) -> Iterator[rbac.ClusterRole | rbac.ClusterRoleBinding]:
     """Yields the ClusterRoles and bindings to write. An object without a resourceVersion is to be created."""
     stored = {role.metadata.name: role for role in roles}
-    wanted = _with_defaults(stored, default_roles(), "rules")
+    wanted = _with_defaults(stored, default_roles(), field="rules")
     for name, role in wanted.items():
         if role.HasField("aggregationRule"):
             role = copy_of(role)
@@ -27,7 +27,7 @@ def plan(
         if role != stored.get(name):
             yield role
     stored_bindings = {binding.metadata.name: binding for binding in bindings}
-    for name, binding in _with_defaults(stored_bindings, default_bindings(), "subjects").items():
+    for name, binding in _with_defaults(stored_bindings, default_bindings(), field="subjects").items():
         if binding != stored_bindings.get(name):
             yield binding
 
@@ -36,7 +36,7 @@ def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[rbac.Role]:
     """Returns the Roles to write in kube-system, given the Roles that exist there."""
     stored = {role.metadata.name: role for role in roles}
     # `system_roles` returns the default Roles of kube-system.
-    wanted = _with_defaults(stored, system_roles(), "rules")
+    wanted = _with_defaults(stored, system_roles(), field="rules")
     return [role for name, role in wanted.items() if role != stored.get(name)]
 
 
@@ -46,7 +46,8 @@ def _with_defaults(
     """Returns the stored objects by name, merged with the default objects.
 
     A missing default object is added. An existing one gets the default's labels, and the missing items of the
-    list named `field`, unless its annotation AUTO_UPDATE is "false". Items that users have added stay.
+    list named `field`, unless its annotation `rbac.authorization.kubernetes.io/autoupdate` is "false". Items
+    that users have added stay.
     """
     wanted = dict(stored)
     for default in defaults:

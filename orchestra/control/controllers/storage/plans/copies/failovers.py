@@ -1,13 +1,15 @@
 """Plans the failover of a replicated volume to its replica when its node is lost.
 
-`planner` calls these pure functions. A node is *lost* while its agent is disconnected. A failover discards
-the writes since the last replication, so it happens only if all of these hold:
+Unlike Kubernetes, Orchestra can periodically copy a node-local volume to a *replica* on another node. A node
+is *lost* while its node agent is disconnected from the control plane. A failover discards the writes since
+the last copy, so it happens only if all of these hold:
 
-- The node has crashed, or the replica has all data (its state is `WHOLE`). After the pods have stopped
-  gracefully, the state is `OWED` until a final replication has run, and that state prevents a failover.
+- The replica's state is not `OWED`. In that state the pods have stopped gracefully, but their last writes are
+  not copied yet. (In the state `WHOLE`, the replica has all writes.)
 - A pod is waiting for the volume.
 - The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
-  volumes that share pods with it, goes to one node.
+  volumes that share pods with it, goes to one node. `observed.group.pods` are the pods of the group.
+  volumes.
 
 A volume's *record* (`Copies`) is an annotation of the PersistentVolume that describes its replica and the
 running operation, called a *task*. A failover is a task that starts directly in the last stage: *installing*,
@@ -15,10 +17,12 @@ in which the replica becomes the volume's data. During that stage the volume is 
 HOLD), so that no pod starts with it.
 
 A node keeps a replica in the subfolder COPY_FOLDER of the volume's folder. The record's `chores` are pending
-clean-ups. Each (`Cleanup`) names a node, the folders to `remove` there, and optionally old data to `keep`.
+clean-ups. Each (`Cleanup`) names a node and the folders to `remove` there. If it has `keep`, the node also
+retains old data of the volume as a snapshot or a replica.
 
-`VolumeObserved` is all that is known about one volume and the cluster at one moment. The planned step is a
-`Wait` (until a time or a change), a `Write` of a new record, or a `RunJob`, for which agents run commands.
+`planner.py` calls these pure functions with a `VolumeObserved`: all that is known about one volume and the
+cluster at one moment. The planned step is a `Wait` (until a time or a change), a `Write` of a new record, or
+a `RunJob`, for which agents run commands.
 """
 
 from dataclasses import replace
@@ -55,8 +59,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if not node:
         return Wait()
     members = _members_on_same_node(observed)
-    # A lost node counts as dead only after a delay. By then its agent, having no contact with the control
-    # plane, has stopped the pods that have the annotation `orchestra.dev/at-most-one: "true"`.
+    # A lost node may only be cut off, and still run the pods. So wait until it counts as dead. By then, its
+    # agent has itself stopped the pods that opt in with the annotation `orchestra.dev/at-most-one: "true"`.
     dead_ns = max(each.dead_at_ns(lost_ns) for each in members)
     if observed.now_ns < dead_ns:
         return Wait(dead_ns)
@@ -67,11 +71,12 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if any(_replica_node(each) != node for each in members):
         # Wait until the replicas of the other volumes have reached that node too.
         return Wait()
-    # An unfinished task ends in the same write that begins the failover, so no pod can start in between.
+    # `give_up` marks an unfinished task as failed, which also ends its hold. That goes into the same write
+    # that begins the failover, so that no pod can start in between.
     ended = tasks.give_up(observed, f'node "{observed.node}" is lost') if copies.task else Write(copies)
     when = format_seconds(copies.replica.time)
-    # The arguments are the task's id, for which the resourceVersion serves, its type, and the new node.
-    task = Task(observed.volume.metadata.resourceVersion, record.FAILOVER, node, summary=f"as of {when}")
+    task_id = observed.volume.metadata.resourceVersion
+    task = Task(id=task_id, verb=record.FAILOVER, node=node, summary=f"as of {when}")
     loss = (
         "has all that was written"
         if replica_state(observed) == WHOLE
@@ -87,7 +92,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
 def why_no_failover(observed: VolumeObserved) -> str:
     """Returns why a replicated volume cannot fail over, or "" if nothing is known to prevent it.
 
-    Unless a failover is needed now, the only reason is a volume of its group that is not replicated.
+    While no failover is needed, it checks only that all volumes of the group on this node are replicated.
     """
     if not observed.is_connected(observed.node) and _needs_failover(observed):
         return _target(observed)[1]
@@ -167,6 +172,7 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
     other_nodes = sorted(
         {_installing_node(each) or each.node for each in observed.group.others} - {observed.node}
     )
+    # `is_connected` is true if all the given nodes are connected, and so also if none is given.
     if len(other_nodes) > 1 or not observed.is_connected(*other_nodes):
         return (
             "",
@@ -189,8 +195,8 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
 def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> CopyStep:
     """Returns the next step in copying the replica to `node`, on which the pods can run."""
     assert copies.replica is not None
-    # Cancel any pending deletion of COPY_FOLDER on `node`. Such a chore cannot run while the volume's own
-    # node is lost, so it would run later, and delete the replica that is about to be copied there.
+    # Cancel any pending deletion of COPY_FOLDER on `node`. Otherwise it could run later, and delete the
+    # replica that is about to be copied there.
     chores = [
         each for each in copies.chores if (each.node, each.remove, each.keep) != (node, [COPY_FOLDER], None)
     ]
@@ -199,7 +205,9 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
         chores.append(Cleanup(copies.replica_node, "an unfinished replica", [COPY_FOLDER]))
     if (chores, node) != (copies.chores, copies.replica_node):
         return Write(replace(copies, chores=chores, replica_node=node))
-    commands = observed.copy_commands(copies.replica.node, COPY_FOLDER, node, COPY_FOLDER)
+    commands = observed.copy_commands(
+        sender=copies.replica.node, source=COPY_FOLDER, receiver=node, target=COPY_FOLDER
+    )
     # The step is a Wait if one of the two nodes is disconnected, or during the back-off after a failure.
     return observed.run_or_wait(RunJob(_JOB, [commands], partial(_record_relocation, copies)))
 
