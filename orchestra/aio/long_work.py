@@ -1,4 +1,4 @@
-"""Runs CPU-bound work that cannot be split into small steps, without starving the event loop.
+"""Runs CPU-bound work that has no `await` in it, without starving the event loop.
 
 An example is decoding or validating a very large object in the API server. `compute_in_thread` moves such
 work to a thread, and charges its time to the request's flow, in the sense of Kubernetes' API Priority and
@@ -21,8 +21,8 @@ T = TypeVar("T")
 
 # The pause before each long step on the event loop. It suffices for Raft's heartbeats and a few requests.
 _PAUSE_SECONDS: Final = 0.005
-# Each time a worker thread has used this many seconds of CPU time, it sleeps for this many seconds. That
-# frees the GIL, so that the event loop can exchange Raft's messages with the other control-plane servers.
+# A worker thread alternates between this much CPU time and a sleep of the same length. The sleep frees the
+# GIL, so that the event loop can exchange Raft's messages with the other control-plane servers.
 _THREAD_PAUSE_SECONDS: Final = 0.05
 
 
@@ -39,7 +39,7 @@ class LongStepPacer:
 
 
 class FlowAccount:
-    """Lets the code that serves a request report to API Priority and Fairness (APF).
+    """Tells API Priority and Fairness (APF) which resources the current request uses.
 
     `flow_control.py` implements the methods in a subclass. This base class does nothing, and is used for work
     that APF does not limit.
@@ -98,8 +98,8 @@ def _run_with_pauses(work: Callable[[], T], loop_thread: int) -> T:
             time.sleep(_THREAD_PAUSE_SECONDS)
             since = time.thread_time()
 
-    # Long computations call `base.offloading.yield_to_loop_thread` between their steps, which calls this
-    # hook.
+    # `work` has to cooperate: between its steps it calls `base.offloading.yield_to_loop_thread`, which calls
+    # the function in this context variable.
     YIELD_HOOK.set(pause)
     return work()
 

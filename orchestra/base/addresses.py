@@ -7,13 +7,13 @@ and gives each of its nodes an address in 127.0.0.0/8.
 # A DNS name in every master's TLS certificate. Clients verify it instead of the master's address, which may
 # change.
 CLUSTER_TLS_NAME = "orchestra.cluster"
-# On a node that cannot give pods their own IP addresses, pods reach Services through a proxy that listens on
-# loopback addresses in one block 127.<number>.0.0/16. These are the possible numbers. They avoid 127.0 and
-# 127.1, which other programs use, and the addresses of the nodes of `orchestra up`.
+# On a node that cannot give pods their own IP addresses, pods share the node's network, and reach Services
+# through a proxy on loopback addresses. That proxy uses 127.N.0.0/16, with one N from this range. The range
+# avoids 127.0 and 127.1, which other programs use, and the addresses of the nodes of `orchestra up`.
 LOOPBACK_BLOCKS = range(128, 255)
 # Pods cannot reach a master at 127.0.0.1, which in a pod is the pod itself. So a master on 127.0.0.1 also
-# listens on this address, and lists it as the endpoint of the Service `kubernetes`. Pods have a route that
-# sends it to their node, although it is a loopback address. No node of `orchestra up` uses it.
+# listens on this address, and lists it as the endpoint of the Service `kubernetes`. Although it is a loopback
+# address, a route in each pod forwards packets for it to the pod's node. No node of `orchestra up` uses it.
 LOCAL_API_HOST = "127.77.255.1"
 # The default ports of a master: one for its API, and one for replication between masters.
 API_PORT = 7070

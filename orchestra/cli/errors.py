@@ -39,7 +39,7 @@ def format_error(error: Exception) -> list[str]:
 
 def _unescaped_lines(error: Exception) -> list[str]:
     if isinstance(error, Reported):
-        # This error carries lines that are already formatted.
+        # Parts of the command have failed, and `lines` has a formatted message for each.
         return error.lines
     if isinstance(error, Invalid):
         subject = f'{error.kind} "{error.name}"' if error.kind else error.message.split(" is invalid", 1)[0]
@@ -49,7 +49,7 @@ def _unescaped_lines(error: Exception) -> list[str]:
             return [f"The {subject} is invalid: {error.violations[0]}"]
         return [f"The {subject} is invalid: ", *(f"* {violation}" for violation in error.violations)]
     if isinstance(error, Unavailable | DeadlineExceeded):
-        # The client raises these errors too, when no server answers, so they do not say "from server".
+        # No "Error from server" here: the client library also raises these itself if no server answers.
         return [f"error: {error.message}"]
     if isinstance(error, ApiError):
         return [f"Error from server ({error.reason}): {error.message}"]

@@ -21,8 +21,8 @@ class AgentUserNamespace:
     user: int = 0
     # The number of ids that the namespace maps, starting at 0.
     count: int = 0
-    # The namespace's uid and gid maps. The agent discards images that it has unpacked under other maps,
-    # because their files now appear to have other owners.
+    # The namespace's uid and gid maps. If they have changed since an image was unpacked, its files appear to
+    # have the wrong owners, so the agent discards that image.
     maps: str = ""
     # The reason why a rootless agent could not enter a user namespace, or "".
     why_not: str = ""

@@ -14,8 +14,8 @@ from orchestra.aio.http2.errors import ConnectionFailure, ErrorCode
 FRAME_COST: Final = 1
 # The cost of a stream that the peer cancels before its response, or that is reset for a protocol violation.
 RESET_COST: Final = 10
-# A WINDOW_UPDATE for fewer bytes than this costs FRAME_COST. Some ordinary clients send one after each
-# message that they receive, but fewer than 10,000 a second, which is well below `overhead_per_second`.
+# A WINDOW_UPDATE for fewer bytes than this costs FRAME_COST. That does not hurt the ordinary clients that
+# send one for each received message: at under 10,000 a second, they stay well below `overhead_per_second`.
 SMALL_WINDOW_UPDATE_BYTES: Final = 1024
 # A DATA frame that the peer's small window forces to be shorter than this costs FRAME_COST.
 SMALL_DATA_FRAME_BYTES: Final = 256
@@ -34,7 +34,7 @@ class Http2Limits(NamedTuple):
     frame_bytes_max: int = 1 << 18
     # The decoded fields of one header block, as RFC 9113 §10.5.1 counts their size.
     header_list_bytes_max: int = 256 << 10
-    # The number of these fields. One byte can encode a whole field, which costs much more to process.
+    # The number of these fields. With HPACK, a peer can send a field in one byte, but we must process each.
     header_fields_max: int = 1024
     # One encoded header block, including all its CONTINUATION frames.
     header_block_bytes_max: int = 256 << 10
@@ -51,9 +51,9 @@ class Http2Limits(NamedTuple):
     # The time from a connection's start to the peer's SETTINGS, and from the start of a frame or a header
     # block to its end. The largest frame takes this long at 35 kbit/s.
     unfinished_seconds_max: float = 60.0
-    # How long to delay the acknowledgment of a ping, if the previous one was acknowledged less than this time
-    # ago. 0 means no delay. grpc-go and grpcio ping after each response to measure the bandwidth, and
-    # acknowledging each ping at once would double the system calls per RPC.
+    # grpc-go and grpcio ping after each response to measure the bandwidth, and acknowledging each ping at
+    # once would double the system calls per RPC. So within this time after one acknowledgment, a new ping is
+    # not acknowledged at once, but after this delay. 0 turns that off.
     ping_delay_seconds: float = 0.0
 
 
@@ -88,8 +88,8 @@ class MemoryBudget:
     """Counts the bytes that the connections of a server buffer for their peers.
 
     Once the total exceeds `bytes_max`, each connection may hold no more than an equal share of it. So a
-    connection that holds little is not affected by others that hold much. The total can exceed `bytes_max` by
-    one message for each call.
+    connection that holds little is not affected by others that hold much. The limit is approximate: each open
+    RPC may buffer one message beyond it.
     """
 
     __slots__ = ("bytes_max", "held_bytes", "holders")
@@ -101,7 +101,7 @@ class MemoryBudget:
         self.holders = 0
 
     def change(self, before: int, after: int) -> bool:
-        """Records that a connection now holds `after` bytes instead of `before`. Returns whether it may."""
+        """Changes a connection's bytes from `before` to `after`. Returns False if it now holds too many."""
         self.held_bytes += after - before
         if after and not before:
             self.holders += 1

@@ -2,11 +2,13 @@
 
 It serves both formats. Legacy discovery has one document for each group and version. Aggregated discovery
 (`APIGroupDiscoveryList`) has all resources in the response to /api or /apis. Both include custom kinds, and
-the APIs that an APIService delegates to an extension API server. `assembly.py` calls `add_discovery`.
+the APIs that an APIService delegates to an extension API server.
 
 A `RestRoute` has the handlers of one resource or subresource, such as "pods" or "pods/log" (its `name`).
-`route.resource` describes the kind in the API version of the URL, and `route.resource.stored` describes it as
-it is stored. `route.resource` is None if no stored objects are involved, as for TokenReviews and "pods/log".
+`route.resource` describes the kind in the API version of the URL, and `route.resource.stored` is the kind
+under which the store keeps those objects. `route.resource` is None if no stored objects are involved, as for
+TokenReviews and "pods/log". `route.kind_api_version` is "" unless the kind's apiVersion differs from the one
+in the URL: for "deployments/scale" it is "autoscaling/v1".
 """
 
 import base64
@@ -65,15 +67,17 @@ class _Discovery:
 
     def __init__(self, routes: Routes) -> None:
         self._routes = routes
-        # The change counter of the registry of kinds, and all groups as they were at that count.
+        # The cache of the CustomResourceDefinitions (CRDs).
+        self._crds = routes.defined
+        # (`routes.kinds.version`, all groups at that version). The version changes when the served kinds do.
         self._cached_groups: tuple[int, Groups] = -1, {}
 
     async def _groups(self, only_group: str | None = None) -> Groups:
         """Returns all groups, or only one. Includes the kind of every Established CRD."""
         # The group of a custom kind always contains a dot.
         if only_group is None or "." in only_group:
-            # Waits until this server's cache of CustomResourceDefinitions is up to date.
-            await self._routes.defined.catch_up()
+            # Waits until the cache is up to date.
+            await self._crds.catch_up()
         if only_group is not None:
             return group_routes(await self._routes.all(only_group))
         version = self._routes.kinds.version
@@ -90,11 +94,7 @@ class _Discovery:
         listed = []
         for route in routes:
             is_subresource = "/" in route.name
-            if (
-                route.resource
-                and not is_subresource
-                and self._routes.defined.is_deleted(route.resource.stored)
-            ):
+            if route.resource and not is_subresource and self._crds.is_deleted(route.resource.stored):
                 handlers = {verb: route.handlers[verb] for verb in _VERBS_WHILE_DELETED}
                 listed.append(replace(route, handlers=handlers))
             else:
@@ -107,16 +107,16 @@ class _Discovery:
         is_core = call.target.path.rstrip("/") == "/api"
         local_groups = await self._groups("" if is_core else None)
         aggregator = self._routes.aggregator
-        # The APIServices by name. `merge_groups` adds their groups and versions to the master's own.
+        # The APIServices by name. `merge_groups` adds their groups and versions to `local_groups`.
         services = {} if is_core else await aggregator.services()
         groups = {
             name: versions
             for name, versions in merge_groups(local_groups, services).items()
             if (name == "") == is_core
         }
-        if response_format.as_kind:
-            # The client has asked for aggregated discovery. `fetched` has the discovery documents that were
-            # downloaded from the extension API servers, by the name of the APIService.
+        wants_aggregated_discovery = bool(response_format.as_kind)
+        if wants_aggregated_discovery:
+            # The discovery documents downloaded from the extension API servers, by the APIService's name.
             fetched = {} if is_core else aggregator.documents(services)
             # Waits a limited time for the first download from each newly registered server.
             await wait_for_first_fetch(fetched.values())
@@ -125,7 +125,8 @@ class _Discovery:
                 name: str, version: str, routes: Sequence[RestRoute] | None
             ) -> dict[str, Any]:
                 if routes is None:
-                    # An extension API server serves this version. `discovered` is its APIVersionDiscovery.
+                    # An extension API server serves this version. `discovered` is the entry for it in the
+                    # response (an APIVersionDiscovery), if one has been downloaded.
                     documents = fetched.get(f"{version}.{name}")
                     if documents is not None and documents.discovered:
                         return documents.discovered
@@ -180,8 +181,8 @@ class _Discovery:
             service = await aggregator.find(group, version)
             if service is None:
                 return await local_handler(call)
-            # This proxies the request, and returns None once it has sent the response. `local_handler`
-            # answers instead if the APIService is that of metrics.k8s.io, and its server cannot be reached.
+            # This proxies the request, and returns None once it has sent the response. Orchestra can serve
+            # metrics.k8s.io itself, so for that API it falls back to `local_handler` if the server is down.
             return await aggregator.forward(call, service, local_handler)
         versions = merge_groups(await self._groups(group), await aggregator.services(), group).get(group)
         if versions is None:
@@ -189,7 +190,7 @@ class _Discovery:
         return call.document_response({"kind": "APIGroup", "apiVersion": "v1", **_api_group(group, versions)})
 
     async def _resource_list(self, group: str, version: str, call: RestCall) -> HttpResponse:
-        """Answers with the APIResourceList of a version that the master serves itself."""
+        """Answers with the APIResourceList of a version that this server serves itself."""
         versions = (await self._groups(group)).get(group, {})
         if version not in versions:
             raise no_such_path()
@@ -235,6 +236,7 @@ def _api_group(name: str, versions: Iterable[str]) -> dict[str, Any]:
 
 def _verbs(route: RestRoute) -> list[str]:
     if route.is_custom:
+        # `CustomKind.verbs` has all verbs of a custom resource, in the order in which to list them.
         return [verb for verb in CustomKind.verbs if verb in route.handlers]
     return _PROXY_VERBS if ANY_VERB in route.handlers else sorted(route.handlers)
 
@@ -259,7 +261,6 @@ def _singular(route: RestRoute) -> str:
 
 def _api_resource(route: RestRoute) -> dict[str, Any]:
     """Returns a route as an APIResource of legacy discovery."""
-    # `kind_api_version` is the kind's apiVersion if that differs from the one in the URL, and otherwise "".
     group, _, version = route.kind_api_version.rpartition("/")
     return {
         "name": route.name,

@@ -16,10 +16,10 @@ _REPLACEMENT_WAIT_SECONDS = 60.0
 
 
 def _replacement_wait_seconds(session: Session) -> float | None:
-    """Returns how long to wait for the replacement pods. None means that only --timeout limits the wait.
+    """Returns how long to wait for the replacement pods, which `DrainOptions` calls `patience_seconds`.
 
-    Without --wait-for-replacements the wait is short, so that it neither hangs a script nor uses up
-    --timeout.
+    None means that only --timeout limits the wait. Without --wait-for-replacements, the command continues
+    after at most a minute or half of --timeout, so that replacements that never get ready do not block it.
     """
     flags = session.options
     # `options` has the value of every flag, and `given_flags` names those that are on the command line.
@@ -30,7 +30,7 @@ def _replacement_wait_seconds(session: Session) -> float | None:
 
 def _drain_options(session: Session) -> DrainOptions:
     flags = session.options
-    # A terminating pod is not waited for if its deletion is overdue by more than this.
+    # Do not wait for a terminating pod whose deletionTimestamp is more than this far in the past.
     overdue_ns = flags.skip_wait_for_delete_timeout * NS_PER_SECOND
     return DrainOptions(
         force=flags.force,
@@ -49,7 +49,7 @@ def _drain_options(session: Session) -> DrainOptions:
 async def _drain(session: Session) -> int:
     # `changes.line` prints a line, and appends "(dry run)" to it in a dry run.
     changes = ChangePrinter(session)
-    found = await find_nodes(session, "drain")
+    found = await find_nodes(session, verb="drain")
     # If any of the nodes could not be read, the command fails before it changes anything.
     found.raise_failures()
     # All nodes are cordoned first, so that no pod moves to a node that is drained next.
@@ -95,7 +95,7 @@ COMMANDS = (
                 type="bool",
             ),
             Flag("pod-selector", "Delete only pods whose labels match."),
-            Flag("selector", "Drain the nodes whose labels match.", "l"),
+            Flag("selector", "Drain the nodes whose labels match.", short="l"),
             Flag(
                 "skip-wait-for-delete-timeout",
                 "Do not wait for pods that should have been gone this many seconds ago. 0 waits for all.",

@@ -198,7 +198,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
             cluster,
             stop,
             bring_up=partial(_bring_up, *shared_arguments, objects),
-            then=partial(_maintain, *shared_arguments, stop),
+            maintain=partial(_maintain, *shared_arguments, stop),
         )
 
     # This starts the cluster's processes, runs `work`, stops them, prints the outcome and returns the exit

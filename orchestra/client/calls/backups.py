@@ -1,10 +1,10 @@
 """The methods of `Client` for the bulk data in a cluster backup: container images and volume contents.
 
-The images are those that users have pushed to the registry built into the masters (API servers). The API
-objects of a backup come from `Client.snapshot`, which is unrelated to the snapshots of volumes here. An
-`Endpoint` is the gRPC channel to one master, which counts its open calls with `call_began` and `call_ended`.
-`Connection.endpoint` returns the one in use, or connects to a master within the time that `attempts()`
-allows.
+The images are those that users have pushed to the registry built into the masters (API servers).
+
+An `Endpoint` is the gRPC channel to one master, which counts its open calls with `call_began` and
+`call_ended`. `Connection.endpoint` returns the one in use, and connects to a master if there is none. Its
+argument, from `Connection.attempts`, limits how long it retries.
 """
 
 import asyncio
@@ -60,8 +60,9 @@ class BackupCalls:
     async def put_volume(self, volume: str, snapshot: str, chunks: AsyncIterator[bytes]) -> None:
         """Uploads a volume's contents from a backup into a snapshot, from which the volume can be restored.
 
-        A snapshot is a folder on a node with a copy of a volume's data. The caller must first add the new
-        snapshot's name to the list of snapshots in the PersistentVolume's annotation.
+        A snapshot here is no VolumeSnapshot object, but a folder on a node with a copy of a volume's data. An
+        annotation of the PersistentVolume lists each snapshot's name, node and folder. The caller must add
+        the new snapshot to that list before this call.
 
         volume: the name of the PersistentVolume.
         snapshot: the name of the new snapshot.

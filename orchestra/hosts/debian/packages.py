@@ -1,8 +1,8 @@
 """Parses Debian's formats: package indexes (the file Packages), version numbers and .deb files.
 
-Orchestra uses it to download HAProxy without apt or dpkg. An index has one paragraph of `Name: value` fields
-for each package. The parameter `indexes` maps the URL of each Debian archive (an apt repository) to the text
-of its index.
+Orchestra uses it to download HAProxy, its proxy for Ingresses, without apt or dpkg. An index has one
+paragraph of `Name: value` fields for each package. In the functions below, `indexes` maps the URL of each
+Debian archive (an apt repository) to the text of its index.
 
 Sources: Debian's Policy Manual, chapter 5, and deb(5).
 """
@@ -28,7 +28,7 @@ class Package(NamedTuple):
     size: int
     sha256: str
     is_library: bool
-    # The names of the packages that it depends on. Of alternatives, only the first one counts.
+    # The names of the packages that it depends on. For alternatives such as `a | b`, it has only `a`.
     depends: tuple[str, ...]
 
 
@@ -107,9 +107,9 @@ def with_libraries(names: Sequence[str], indexes: Mapping[str, bytes]) -> list[P
 def files_of(deb: bytes, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, bytes]]:
     """Yields the path and content of each file in a .deb package whose path `is_wanted` accepts.
 
-    If a symbolic link points to such a file in the same folder, the file is yielded under the link's name
-    instead of its own. Other links are left out. So a shared library has the name that programs load it by,
-    even on a file system without links.
+    If an accepted symbolic link points to such a file in the same folder, the file takes the link's name:
+    `libz.so.1.3` is yielded only as `libz.so.1`, the name by which programs load it. That works even on a
+    file system without links. Other links are left out.
 
     Raises: ValueError, tarfile.TarError.
     """

@@ -31,8 +31,8 @@ _CONSEQUENCES: Final = {
         "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
-    # POD_NETWORK is True if pods get addresses of their own. Otherwise they share the node's network, and the
-    # environment variable PORT tells a container on which port to listen for its first containerPort.
+    # The condition POD_NETWORK is True if pods get addresses of their own. Otherwise they share the node's
+    # network, and Orchestra sets $PORT to the port that a container should use for its first containerPort.
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }
@@ -61,7 +61,7 @@ def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
     for condition in node.status.conditions:
         if condition.type not in _CONSEQUENCES or condition.status == "True":
             continue
-        # The cause `why_no_ids` is left out, because _SINGLE_USER_WARNING has already given it.
+        # Do not repeat `why_no_ids`, which is already part of _SINGLE_USER_WARNING.
         message = condition.message.removesuffix(f": {why_no_ids}")
         sentences = [message]
         # The consequence for the pod network holds only if pods use the host's network instead.
@@ -75,20 +75,20 @@ def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
 def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path | None) -> bool:
     """Whether a condition is not final yet, because the node has still to try to set up its pod network.
 
-    A node tries once it has a pod CIDR. Until then, a new node's message contains NO_RANGE. In a reused data
-    directory, the node starts with the condition of the previous run. So a condition whose message is no
-    longer true is not final either.
+    A node tries once it has a pod CIDR. Until then, a new node's message contains the text NO_RANGE. But if
+    `up` restarts an existing cluster, a node still has its condition from the previous run. So a condition
+    whose message is no longer true is not final either.
     """
     message_text = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in message_text:
-        # A node cannot use subordinate ids while it has images that Orchestra 0.4.0 unpacked without them. A
-        # message that says so is outdated once those images (the ones "without id maps") have been deleted.
+        # This message means: images that Orchestra 0.4.0 unpacked keep the node from using subordinate ids,
+        # because that release did not record their uid and gid maps. It is outdated if those images are gone.
         if data_dir is not None and f"images {rootless.PREDATE_IDS_MESSAGE}" in message_text:
             from orchestra_agent.images.layout import ImageStoreLayout
 
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
-        # The message is also outdated if it names a problem of the machine that has been fixed since, or if
-        # it ends with NOT_ROOT ("the node agent does not run as root"), which is typical of Orchestra 0.4.0.
+        # NOT_ROOT ("the agent does not run as root") is probably left over from Orchestra 0.4.0, since later
+        # releases usually give a more specific reason. Other messages may name a problem that is now fixed.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text
 
@@ -106,7 +106,9 @@ async def find_node_limitations(client: "Client", data_dir: Path | None = None) 
 
     # After a timeout, the warnings include the message of a node that still has no pod CIDR.
     with contextlib.suppress(TimeoutError):
-        await watch_objects_until(client, NODE, "", have_tried, _NETWORK_SETUP_SECONDS)
+        await watch_objects_until(
+            client, NODE, namespace="", enough=have_tried, seconds=_NETWORK_SETUP_SECONDS
+        )
     # Each function checks this machine, and returns the problem that it finds, or "". Without user
     # namespaces, subordinate ids cannot be used either.
     why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()

@@ -20,11 +20,13 @@ if TYPE_CHECKING:
 Step: TypeAlias = Callable[[], Awaitable[None]]
 
 
-async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Step, then: Step | None) -> None:
-    """Runs the step `bring_up` and then the step `then`. Returns once `stop` is set, which cancels either.
+async def keep_running(
+    cluster: LocalCluster, stop: asyncio.Event, bring_up: Step, maintain: Step | None
+) -> None:
+    """Runs `bring_up` and afterwards `maintain`. Returns once `stop` is set, which cancels either.
 
-    `bring_up` deploys the manifests. `then` is the work of `up` while the cluster runs, such as redeploying
-    the folder of --watch. This function also returns if `then` does.
+    `bring_up` deploys the manifests. `maintain` is the work of `up` while the cluster runs: for example,
+    `up --watch` redeploys when source files change. This function also returns if `maintain` does.
 
     Raises: the error of a step; OrchestraError if too few masters (control plane processes) are left running.
     """
@@ -35,8 +37,8 @@ async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Ste
         await asyncio.wait([bringing_up])
         return
     bringing_up.result()
-    await first_of(stop.wait(), cluster.failed.wait(), *([then()] if then else []))
-    # `failed` is set when too many masters keep failing to start. `start_error` says so to the user.
+    await first_of(stop.wait(), cluster.failed.wait(), *([maintain()] if maintain else []))
+    # `failed` is set when the cluster has given up restarting its masters, and too few are left to work.
     if cluster.failed.is_set():
         raise cluster.start_error()
 
@@ -44,7 +46,7 @@ async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Ste
 async def deploy(
     client: "Client", cluster: LocalCluster, objects: Sequence[ApiObject], show: Show, say: Show
 ) -> "list[core.Service]":
-    """Applies the objects, and waits until each is ready and each Service answers on its nodes.
+    """Applies the objects, and waits until each is ready and the Services' node ports accept connections.
 
     `show` receives a progress line, which the next one replaces. `say` receives lines that stay on the
     screen. Returns the Services among the objects, as the cluster has stored them.

@@ -1,9 +1,9 @@
 """The methods that a master's parent process offers to each of its child processes.
 
-In a master that runs as several processes, only the parent has the store, the leader election, the audit log
-and the list of unfinished uploads to the built-in image registry. One child is the *control plane*, which
-runs the scheduler and the controllers and serves the node agents. The other children, the *API processes*,
-serve API requests.
+A master is an Orchestra server, which can run as several processes. Only the parent then has the store, the
+leader election and the audit log. It also tracks the unfinished uploads to the built-in image registry. One
+child runs the scheduler and the controllers and serves the node agents; "control plane" here means only that
+child. The other children, the *API processes*, serve API requests.
 
 `parent.py` creates a `ParentService` for each child. The child calls its methods by name over its connection
 to the parent (`link.py`), from `child.py`, `linked_backend.py` and `linked_store.py`.
@@ -75,9 +75,10 @@ class ParentService(StoreService):
         self.live_addresses = parts.backend.live_addresses
         self.begin_upload = self._uploads.begin
         self.end_upload = self._uploads.end
-        # Appends a line to the audit log. `gate`, which authenticates and authorizes API calls, has that log.
+        # Appends a line to the audit log.
         self.add_audit_line = parts.backend.gate.audit.add_line
-        # Sets whether the informer caches are still being filled. An election then prefers other masters.
+        # Called with True while the control plane's informers are still syncing, and then with False. The
+        # leader election prefers a master that is not "cold", because it can start working at once.
         self.set_cold = parts.backend.set_cold
 
     async def startup_info(self) -> StartupInfo:
@@ -89,14 +90,14 @@ class ParentService(StoreService):
         self.is_ready.set_result(address)
 
     async def wait_for_term(self) -> tuple[Sequence[Compare], bool]:
-        """Waits until this master leads, in a term of leadership that no control plane has used yet.
+        """Waits until this master is the leader, in a term that it has not yet given to any child.
 
-        Returns two things. The first is the comparisons that the child adds to each of its transactions, so
-        that they fail once the term is over. Since each control plane gets its own term, a delayed write of
-        an earlier one, whose process may have crashed, fails too.
+        Returns two things. The first is the preconditions that the child adds to each of its transactions, so
+        that they fail once the term is over. A restarted child gets a new term, so a delayed write of its
+        crashed predecessor fails too.
 
-        The second is whether the term is the first after a graceful stop of all masters. If so, the volumes
-        of nodes that have not reconnected do not fail over, since those nodes were probably shut down too.
+        The second is whether the term is the first after a graceful stop of all masters. If so, a node that
+        has not reconnected counts as shut down and not as crashed.
         """
         await asyncio.shield(self.is_ready)
         self._term = await self._parent.wait_for_unused_term()

@@ -1,9 +1,9 @@
 """The entry point of CEL: an Environment compiles an expression to a Program, which can then be evaluated.
 
-An evaluation is limited in "cost", which is Kubernetes' measure, and in "work", our own measure of the time
-and memory that cost leaves out. One evaluation may cost CALL_COST_MAX, and do WORK_PER_COST times as much
-work; beyond that it raises CostLimitExceeded. A `CostBudget` also limits the total of several evaluations,
-and raises OutOfBudget. See `budget.py`.
+An evaluation has two limits. "Cost" is counted as in Kubernetes. "Work" is Orchestra's own count for
+operations that are slow despite a low cost, such as comparing two large objects. One evaluation may cost
+CALL_COST_MAX, and do WORK_PER_COST times as much work; beyond that it raises CostLimitExceeded. A
+`CostBudget` also limits the total of several evaluations, and raises OutOfBudget. See `budget.py`.
 
 An `EvalRun` is the state of one evaluation. It keeps the variables' values in a list of "slots".
 """
@@ -30,8 +30,8 @@ class Program:
 
     # The static type of the result. Compare it with ==. An expression of type DYN can return any value.
     result_type: CelType
-    # The worst-case cost of an evaluation, estimated from the size limits in the schema of the CEL variable
-    # `self`.
+    # The worst-case cost of an evaluation. For `self`, the value that a CRD's validation rule checks, the
+    # estimate uses the limits in its schema, such as maxItems.
     estimated_cost: int
     # The declared variables that the expression uses, in the order of their slots in an EvalRun.
     variables: Mapping[str, CelType]
@@ -43,7 +43,7 @@ class Program:
         """Returns the value of the expression. Booleans, strings, numbers and null are Python's own types.
 
         values: plain JSON for each of `variables`. It is interpreted by the variable's type, and not changed.
-            For a variable of an optional type, pass an `Optional` with the JSON, or NONE.
+            For a variable of CEL's optional type, pass `Optional(json)`, or NONE for `optional.none()`.
         budget: the cost is deducted from it, even if the evaluation fails.
         Raises: EvalError, or its subclasses CostLimitExceeded and OutOfBudget.
         """
@@ -64,8 +64,8 @@ class Program:
         except RecursionError:
             raise EvalError("the values or variables are nested too deeply") from None
         finally:
-            # Deduct what the run has spent. A run that hit a limit is charged that limit plus 1, because the
-            # operation that would have exceeded it was not carried out.
+            # Deduct what the run has spent. The operation that exceeds a limit is not carried out, but can
+            # make `run.cost_left` or `run.work_left` very negative. So count at most 1 beyond the limit.
             budget.cost_left -= cost - max(run.cost_left, -1)
             budget.work_left -= work - max(run.work_left, -1)
             if budget.cost_left < 0 or budget.work_left < 0:
@@ -79,6 +79,7 @@ def _read_variable(of_type: CelType, value: Any) -> Any:
         return value
     if of_type.name == OPTIONAL_NAME:
         return Optional(of_type.params[0].read(value.value))
+    # `CelType.read` converts JSON of that type to the value that expressions see.
     return of_type.read(value)
 
 

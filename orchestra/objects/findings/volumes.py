@@ -6,8 +6,8 @@ keeps the cluster from working. Orchestra can replicate such a volume by copying
 fail over to a copy if the volume's node is lost.
 
 The annotation FAILURE says why the volume's node cannot provide it, and NO_FAILOVER why the volume cannot
-fail over. FOUND is set if a node had newer information about the volume than the cluster's store, as after
-the store is restored from a backup. It tells the user what was recovered from that node.
+fail over. Nodes keep a record of each of their volumes. If a PersistentVolume is missing or outdated, as
+after restoring a backup, the control plane repairs it from that record and says so in the annotation FOUND.
 """
 
 from collections.abc import Iterator, Sequence
@@ -35,7 +35,7 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     claim = f"claim {namespace}/{name}"
     describe_hint = f"see `orchestra describe pvc -n {namespace} {name}`"
     try:
-        # The state of the volume's copies, which is stored as JSON in another annotation.
+        # The state of the volume's copies is JSON in an annotation. Its `problem` is the last copy error.
         copies = read_copies(volume)
     except BadRequest as error:
         yield Finding(error.message, "undo the change to that annotation", is_fatal=False)

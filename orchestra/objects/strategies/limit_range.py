@@ -3,8 +3,8 @@
 A LimitRange sets defaults and bounds for the resources of each container, pod and PersistentVolumeClaim in a
 namespace. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.lenient` collects violations of the rules that Orchestra 0.4.0 did not check. For compatibility they
-are only warnings in Orchestra's own gRPC API. Kubernetes' REST API rejects them like any other violation.
+A violation that is reported through `errors.lenient` is an error in Kubernetes' REST API, but only a warning
+in Orchestra's own gRPC API. That keeps manifests working that an earlier release of Orchestra accepted.
 """
 
 from collections.abc import Sequence
@@ -81,11 +81,11 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                 errors.invalid(
                     f"{path}.type", item.type, f"must be Container, Pod, {_CLAIM}, or have a domain"
                 )
-            errors.unique(f"{path}.type", item.type, types)
+            errors.unique(f"{path}.type", item.type, seen=types)
             _validate_quantities(errors, path, item)
-            # Skip the comparison after any violation outside `errors.lenient`, since that may be a quantity
-            # that cannot be parsed.
-            if all(each.lenient for each in errors.violations):
+            # `_validate_ordering` needs quantities that can be parsed. One that cannot is never a lenient
+            # violation, so the call is safe if there are no violations or only lenient ones.
+            if all(violation.lenient for violation in errors.violations):
                 _validate_ordering(errors, path, item)
 
     def table_row(self, obj: core.LimitRange, now_ns: int) -> list[str]:
@@ -130,8 +130,8 @@ def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem
         present = [(field, amounts[name]) for field, amounts in fields.items() if name in amounts]
         for (field, amount), (next_field, bound) in pairwise(present):
             if amount > bound:
-                # Defaulting may have copied the bound from max. Name max then, because the user wrote that
-                # field.
+                # `set_defaults` may have copied the bound from `max`. The message then refers to `max`, which
+                # is the field that the user wrote.
                 bound_field = "max" if bound == fields["max"].get(name) else next_field
                 detail = f"must not be above {bound_field}, {bound}"
                 errors.invalid(f"{path}.{field}[{name}]", str(amount), detail)

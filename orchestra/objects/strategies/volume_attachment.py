@@ -8,7 +8,6 @@ from orchestra.objects import names
 from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.field_checks import check_not_empty
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
@@ -37,11 +36,12 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
         errors.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
         exactly_one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
         if not source.HasField("inlineVolumeSpec"):
-            # Reports "Required value" unless persistentVolumeName is present, and returns whether it is.
-            if check_not_empty(errors, "spec.source", source.HasField("persistentVolumeName"), exactly_one):
+            if source.HasField("persistentVolumeName"):
                 errors.check_required(
                     "spec.source.persistentVolumeName", source.persistentVolumeName, names.dns_subdomain
                 )
+            else:
+                errors.required("spec.source", exactly_one)
         elif source.HasField("persistentVolumeName"):
             errors.forbidden("spec.source", exactly_one)
         else:
@@ -65,7 +65,7 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
         for field, error in (("attachError", status.attachError), ("detachError", status.detachError)):
             if len(error.message.encode()) > _MESSAGE_BYTES_MAX:
                 errors.too_long(f"status.{field}.message", _MESSAGE_BYTES_MAX)
-            errors.at_least(f"status.{field}.errorCode", error.errorCode, 0)
+            errors.at_least(f"status.{field}.errorCode", error.errorCode, minimum=0)
 
     def table_row(self, obj: storage.VolumeAttachment, now_ns: int) -> list[str]:
         spec = obj.spec
@@ -76,14 +76,10 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
 def _validate_inline_volume(errors: FieldErrors, spec: storage.PersistentVolumeSpec, path: str) -> None:
     from orchestra.objects.validation.storage import validate_access_modes
 
-    # An empty list is reported as "Required value", here without further explanation (`detail`).
+    # `detail` is the text that follows "Required value" in the error for an empty list.
     validate_access_modes(errors, spec.accessModes, f"{path}.accessModes", detail="")
-    check_not_empty(
-        errors,
-        f"{path}.csi",
-        spec.persistentVolumeSource.HasField("csi"),
-        "has to be specified in an inline volume",
-    )
+    if not spec.persistentVolumeSource.HasField("csi"):
+        errors.required(f"{path}.csi", "has to be specified in an inline volume")
     for field, value in spec.ListFields():
         if field.name in ("claimRef", "capacity", "nodeAffinity", "storageClassName") and value:
             errors.forbidden(f"{path}.{field.name}", "may not be specified in the context of inline volumes")

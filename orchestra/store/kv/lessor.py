@@ -1,12 +1,13 @@
 """Expires the key-value store's leases by the Raft leader's clock. The model is etcd's "lessor".
 
-Only the leader runs a lessor. It sleeps until a lease runs out, and then proposes the expiry to the Raft log.
+A lease is a time to live that keys can be attached to, as in etcd; it is not a Kubernetes Lease object. Only
+the leader runs a lessor. It sleeps until a lease runs out, and then proposes the expiry to the Raft log.
 
 Deadlines exist only in the leader's memory. A new leader starts each lease's countdown from the
 `remaining_seconds` in the lease's replicated record. A "checkpoint" is a log entry that sets this field, so
-that a restart or failover does not extend a long lease by much. To keep an idle store from writing, the
-leader checkpoints leases only when some lease has expired, and when it shuts down. Renewing a checkpointed
-lease writes another checkpoint, which resets the field to the full time to live.
+that a restart or failover does not extend a long lease by much. There is no timer for checkpoints, which
+would make an idle store write. Instead the leader checks all leases after any one has expired, and when it
+shuts down. Renewing a checkpointed lease writes another checkpoint, with the full time to live.
 """
 
 import asyncio
@@ -46,7 +47,8 @@ class Lessor:
     ) -> None:
         """Starts the deadlines of the leases that exist already, each with `grace_ns` of extra time.
 
-        That time covers renewals that the previous leader has accepted just after losing its leadership.
+        The previous leader may have kept accepting renewals briefly before it noticed that it no longer led.
+        The extra time keeps those leases from expiring early.
         """
         self._rng = rng
         self._machine = machine
@@ -54,7 +56,7 @@ class Lessor:
         self._propose = propose
         self._deadlines = LeaseDeadlines()
         self._changed = asyncio.Event()
-        # Leases with a proposed checkpoint that is not known to be applied, and may still be.
+        # Leases whose checkpoint has been proposed but not confirmed. It may yet be applied.
         self._checkpointing: set[int] = set()
         now_ns = clock.monotonic_ns()
         for lease in machine.leases.values():
@@ -96,8 +98,8 @@ class Lessor:
     async def expire_due(self) -> int:
         """Proposes the expiry of every lease that has run out; returns their number.
 
-        Each lease that has keys gets its own log entry, and thus its own revision, as in etcd. (Version 0.3.0
-        wrote entries with several such leases; the state machine still applies those in one revision.)
+        Each lease that has keys gets its own log entry, and thus its own revision, as in etcd.
+
         Raises: StoreUnavailable. The leases then stay due.
         """
         ended = 0

@@ -5,9 +5,9 @@ the one that runs the controllers. A session is the agent's long-lived gRPC stre
 `master_session.py` runs it on these connections. If the agent cannot reach the leader, another master relays
 the session.
 
-The leader considers a node lost moments after the node's session has ended. So when a master goes silent, the
-agent switches to a replacement connection before the keep-alive closes the old one. It also keeps the old,
-retired connection open until the leader has accepted the new session.
+If a session ends and no new one follows within moments, the leader treats the node as down. So when a master
+goes "silent" (stops answering pings), the agent connects to another one without waiting for the longer
+keep-alive timeout. The old connection is "retired": it stays open until the leader accepts the new session.
 """
 
 import asyncio
@@ -41,7 +41,8 @@ RETRY_MASTERS_SECONDS: Final = 3.0
 _RETIRED_SECONDS_MAX: Final = 5.0
 # While only one master is known: the interval between checks whether more have become known.
 _SINGLE_MASTER_RECHECK_SECONDS: Final = 10.0
-# The timeout of a second call of `wait_until_silent`, which returns at once if the master is still silent.
+# Before switching, the agent checks that the old master is still silent. `wait_until_silent` then returns at
+# once, so if it takes longer than this, the master has answered.
 _CONFIRM_SILENCE_SECONDS: Final = 0.01
 
 # Connects to a master's address; leaving the context closes the connection.
@@ -181,7 +182,7 @@ class MasterDialer:
     def probe_all_masters(self) -> None:
         """Makes `retry_masters` try now to connect to every master except the current one.
 
-        The leader requests this with `Welcome.try_masters`, to learn which masters this node cannot reach.
+        The agent calls it when the leader asks which masters this node cannot reach.
         """
         self._probe_requested.set()
 
@@ -190,8 +191,8 @@ class MasterDialer:
 
         current: the address of the master that the session is connected to.
         leader: the address of the leader if `current` only relays the session, otherwise "".
-        report: is called when the set of unreachable masters has changed, and after `probe_all_masters`. Its
-        argument is True in the second case.
+        report: is called after each round of attempts that `probe_all_masters` has requested (with True), and
+        after any other round that has changed the set of unreachable masters (with False).
         """
         masters = self._masters
         while True:
@@ -200,7 +201,7 @@ class MasterDialer:
                     await self._probe_requested.wait()
             is_probe = self._probe_requested.is_set()
             self._probe_requested.clear()
-            # `announced` has the addresses of all masters, from the last Welcome message that the agent got.
+            # `announced` has the addresses of all masters, which the control plane has sent to the agent.
             addresses = sorted(set(masters.announced) - {current} if is_probe else masters.unreachable)
             reached = await asyncio.gather(*map(self._is_reachable, addresses))
             before = masters.unreachable
@@ -260,7 +261,6 @@ class MasterDialer:
         It stays open until `close_retired` is called, or for at most _RETIRED_SECONDS_MAX.
         """
         if self._replacement is not None:
-            # Tells the MasterChooser that the session moves from the old master to the new one.
             self._masters.on_switch(old.address, self._replacement.address)
             self._session_accepted.clear()
             task = asyncio.get_running_loop().create_task(

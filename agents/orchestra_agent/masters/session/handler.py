@@ -1,8 +1,9 @@
 """The interface through which the session, the node agent's gRPC stream to the leader, calls the agent.
 
-The leader is the master that runs the controllers. `daemon/master_handler.py` implements the interface for a
-real agent, and `simulation/agents.py` for benchmarks. The messages are defined in `agent_v1.proto`. A handler
-sends its answers by adding them to the session's queue of outgoing messages (`outbox.py`).
+The masters are the control plane servers, and the leader is the one that runs the controllers.
+`daemon/master_handler.py` implements the interface for a real agent, and `simulation/agents.py` for
+benchmarks. The messages are defined in `agent_v1.proto`. A handler sends its answers by adding them to the
+session's queue of outgoing messages (`outbox.py`).
 """
 
 import asyncio
@@ -29,8 +30,9 @@ class SessionHandler(Protocol):
     async def apply_updates(self, orders: wire.Orders) -> "asyncio.Task[None] | None":
         """Applies `orders`, a batch of changed pods, Services and other objects from the master.
 
-        Returns a task that ends when the node no longer sends traffic to removed endpoints, or None if that
-        is already so. The session acknowledges the batch only then.
+        If the node may still send traffic to Service endpoints that the batch removes, this returns a task
+        that ends once it no longer does. The session awaits that task before it acknowledges the batch.
+        Otherwise this returns None.
         """
         ...
 
@@ -43,7 +45,7 @@ class SessionHandler(Protocol):
         ...
 
     def follow_loads(self, uids: Sequence[str]) -> None:
-        """Replaces the set of pods whose CPU and memory usage the node reports for autoscalers."""
+        """Sets the pods whose "load" (CPU and memory usage) the node reports from now on, for autoscalers."""
         ...
 
     def handle_load_query(self, query: wire.LoadQuery) -> None:
@@ -51,7 +53,7 @@ class SessionHandler(Protocol):
         ...
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
-        """Reports for how long Services have been unused, so that the leader can scale them to zero."""
+        """Reports how long Services have had no traffic. Orchestra can scale idle workloads to zero."""
         ...
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 # The server ignores the bytes of a query beyond this size. A query with the longest name and the usual EDNS
 # options takes less than half of it.
-QUERY_BYTES: Final = 1024
+QUERY_BYTES_MAX: Final = 1024
 
 
 def _uptime() -> float:

@@ -13,7 +13,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra_agent.network.dns.quota import Quota
-from orchestra_agent.network.dns.settings import QUERY_BYTES, DnsServerSettings
+from orchestra_agent.network.dns.settings import QUERY_BYTES_MAX, DnsServerSettings
 
 log = get_logger("agent.dns")
 
@@ -56,7 +56,7 @@ class TcpServer:
     async def serve(self, listening: socket.socket) -> None:
         """Serves the connections of a listening socket until it is cancelled."""
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
-        server = await asyncio.start_server(self._accept, sock=listening, limit=QUERY_BYTES)
+        server = await asyncio.start_server(self._accept, sock=listening, limit=QUERY_BYTES_MAX)
         try:
             await asyncio.Future()
         finally:
@@ -126,12 +126,12 @@ class TcpServer:
     async def _next_query(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
         """Reads the next query. Returns b"" at the end of the stream.
 
-        Bytes of a query beyond QUERY_BYTES (1,024) are read and discarded. A normal query is far shorter.
+        Bytes of a query beyond QUERY_BYTES_MAX (1,024) are read and discarded. A normal query is far shorter.
         Raises: OSError, also at a timeout.
         """
         async with asyncio.timeout(self._idle_s):
             await writer.drain()
             try:
-                return (await read_framed(reader))[:QUERY_BYTES]
+                return (await read_framed(reader))[:QUERY_BYTES_MAX]
             except EOFError:
                 return b""

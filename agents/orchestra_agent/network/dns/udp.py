@@ -13,12 +13,12 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra_agent.network.dns.replies import ReplyCache
-from orchestra_agent.network.dns.settings import QUERY_BYTES
+from orchestra_agent.network.dns.settings import QUERY_BYTES_MAX
 
 log = get_logger("agent.dns")
 
-# `read` yields to the event loop after this long, so that a flood of queries cannot starve the rest of the
-# agent. Meanwhile the kernel drops the queries that do not fit the socket's receive buffer.
+# `read` yields to the event loop after this long, so that a flood of queries cannot starve the node agent's
+# other tasks. Meanwhile the kernel drops the queries that do not fit the socket's receive buffer.
 _TIME_SLICE_S: Final = 0.001
 _RECEIVE_BYTES: Final = 1 << 20
 
@@ -55,7 +55,7 @@ class UdpServer:
         end = now() + _TIME_SLICE_S
         try:
             while True:
-                query, client = receive(QUERY_BYTES)
+                query, client = receive(QUERY_BYTES_MAX)
                 if reply := cached_reply(query[2:]):
                     send(query[:2] + reply, client)
                 else:
@@ -83,5 +83,5 @@ class UdpServer:
 
 
 def _log_send_error(error: OSError) -> None:
-    # The client's pod may be gone. Otherwise the client retries.
+    # Dropping the reply is harmless: a DNS client that gets none sends its query again.
     log.debug("cannot send a reply", error=error)

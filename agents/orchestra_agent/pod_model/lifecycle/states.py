@@ -1,15 +1,15 @@
 """The state of a pod and its containers on their node.
 
 The state machines in `machine.py` and `container_machine.py` write it, except for the fields about resizing
-and the network. Those are written by the pod's worker (`pods/worker.py`), the task that carries out the
-machines' instructions. The rest of the node agent only reads the state.
+and the network. Those are written by the pod's worker (`pods/worker.py`), the asyncio task that starts and
+stops the pod's containers. The rest of the node agent only reads the state.
 
 `checkpoint.py` saves the attributes as JSON under their names, so that a restarted agent can continue. If you
 rename one, map it to its old name in `_KEY_BY_ATTRIBUTE` there. The enums' class names and values are saved
 too, and must not change.
 
-A run is one start of a container: the first is number 1, and each restart is the next. A `plan` holds the
-settings from the manifest.
+A run is one start of a container: the first is number 1, and each restart is the next. A `plan` is the
+immutable settings of a pod or container, taken from the pod's spec with the defaults applied.
 """
 
 from enum import Enum
@@ -26,11 +26,9 @@ class Stage(Enum):
 
     OPENING = "opening"  # its volumes and its sandbox are being prepared
     RUNNING = "running"
-    DRAINING = "draining"  # it was deleted, and runs on until no node routes new connections to it
+    DRAINING = "draining"  # it was deleted, but is not stopped until all nodes have removed it from Services
     STOPPING = "stopping"  # its containers are being stopped
-    RESTARTING = (
-        "restarting"  # a RestartAllContainers rule has matched: all containers are killed and restart
-    )
+    RESTARTING = "restarting"  # all containers are killed and restart, by a RestartAllContainers rule
     CLOSING = "closing"  # all containers have exited, and its sandbox is being removed
     CLOSED = "closed"  # it has ended, and is kept until it is deleted
 
@@ -42,9 +40,7 @@ class Phase(Enum):
     STARTING = "starting"  # its image is being pulled, or its process is being created
     RUNNING = "running"
     PRE_STOP = "hooked"  # its preStop hook is running
-    SIGNAL_QUEUED = (
-        "queued"  # a sidecar that gets its stop signal after the containers that need it have exited
-    )
+    SIGNAL_QUEUED = "queued"  # a sidecar gets its stop signal once all containers after it have exited
     STOPPING = "stopping"  # it has been sent its stop signal or SIGKILL
     BACKOFF = "backoff"  # it waits for a restart, or for another attempt to start
     DONE = "done"  # it has ended and is not restarted, unless the whole pod restarts
@@ -122,7 +118,7 @@ class ContainerState:
         self.post_start_done = False
         # Whether the startup probe has passed, or there is none. It implies `post_start_done`.
         self.startup_passed = False
-        # For a sidecar: whether it has started successfully once. Its restarts then block no other container.
+        # For a sidecar: whether it has ever started successfully. The containers after it may then start.
         self.initialized = False
         # Whether it is stopping after a failed liveness or startup probe, and restarts after any exit code.
         self.probe_forces_restart = False
@@ -136,19 +132,19 @@ class ContainerState:
         self.pull_backoff_ns = 0
         # The newest run's image, as the manifest named it.
         self.image = ""
-        # (volume name, image ID) of each image that the run uses. The name is "" for the container's own
-        # image.
+        # The images of the run: ("", image ID) for its own, and (volume name, image ID) for an image volume.
         self.image_ids: tuple[tuple[str, str], ...] = ()
         # The image's STOPSIGNAL, or 0 if it has none or the manifest overrides it.
         self.image_signal = 0
         # The ids with which the newest run has started: uid, gid, then supplementary groups. Empty if
         # unknown.
         self.user: tuple[int, ...] = ()
-        # The most recent exit. When the next run has started, it moves to `last_termination` and this is
-        # None.
+        # The most recent exit. When the next run has started, it is moved to `last_termination`, and
+        # `termination` becomes None.
         self.termination: Termination | None = None
         self.last_termination: Termination | None = None
-        # Whether it is stopping in order to restart at once, regardless of its restart policy.
+        # Whether it is being stopped for an immediate restart, as after a change of its image or a resize.
+        # The restart policy does not apply then.
         self.restart_requested = False
         # The resources that the node has granted, and those in force in the cgroup (see `resize.py`). Both
         # are None until the pod's worker is created, and always for an ephemeral container.
@@ -222,13 +218,13 @@ class PodState:
         # When a pod in stage RESTARTING may start its containers again.
         self.restart_at_ns = 0
         # (type, reason, message) of the PodResizePending condition, while the node has no room for a resize.
-        # In a checkpoint of release 0.5.0 it may also be a PodResizeInProgress condition.
+        # A state saved by Orchestra 0.5.0 may have PodResizeInProgress here, which the status ignores.
         self.resize_condition: tuple[str, str, str] | None = None
         # For a resize in progress: the pod's generation that requested it, and why its last attempt failed.
         self.resize_generation = 0
         self.resize_error = ""
-        # (CPU request, CPU limit, memory limit) of the pod's cgroup during a resize; otherwise None. CPU is
-        # in thousandths of a core, memory is in bytes, and 0 means no limit.
+        # While an in-place resize is unfinished: the current (CPU request, CPU limit, memory limit) of the
+        # pod's cgroup. Otherwise None. CPU is in millicores, memory is in bytes, and 0 means no limit.
         self.pod_limits: tuple[int, int, int] | None = None
         # The pod's IP addresses. Empty if it shares the node's network.
         self.addresses: tuple[str, ...] = ()

@@ -18,12 +18,12 @@ class UsageSnapshot:
 
     # The time on the monotonic clock; 0 for the empty snapshot before the first measurement.
     at_ns: int = 0
-    # The key is `UID` for a pod, and `UID/CONTAINER/RUN` for a container, where RUN numbers its starts.
+    # The key is `UID` for a pod, and `UID/CONTAINER/RUN` for a container. RUN increases with each restart.
     usage: Mapping[str, ResourceUsage] = field(default_factory=dict)
 
 
 def rates(before: UsageSnapshot, after: UsageSnapshot) -> list[metrics.PodUsage]:
-    """Returns each pod's usage between two snapshots. A new container counts with all its CPU time so far."""
+    """Returns each pod's usage between two snapshots. CPU time that is missing from `before` counts as 0."""
     elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
     pods: dict[str, metrics.PodUsage] = {}
 

@@ -36,7 +36,7 @@ class VolumeFile:
 
     data: bytes
     mode: int
-    # The uid of the file's owner; -1 for the user as which the agent runs.
+    # The uid of the file's owner. With -1, the node agent's own user owns it.
     user: int = -1
 
 
@@ -78,12 +78,12 @@ def is_secret(source: core.VolumeSource) -> bool:
 def contents_of(source: core.VolumeSource, inputs: ContentInputs) -> Files:
     """Returns the files of a configMap, secret, downwardAPI or projected volume.
 
-    Raises: VolumeFailure if a required object or key is missing; NotKnownYet, from `inputs.configs`, if an
-    object may exist but the master has not sent it to this node yet.
+    Raises: VolumeFailure if a required object or key is missing. `inputs.configs` raises the exception
+    NotKnownYet if the master has not yet told this node whether an object exists.
     """
     if source.HasField("configMap"):
         projection = source.configMap
-        default = _default(projection)
+        default = _default_file(projection)
         return _config_files(
             CONFIG_MAP,
             projection.localObjectReference.name,
@@ -95,24 +95,24 @@ def contents_of(source: core.VolumeSource, inputs: ContentInputs) -> Files:
     if source.HasField("secret"):
         secret = source.secret
         return _config_files(
-            SECRET, secret.secretName, secret.items, secret.optional, _default(secret), inputs
+            SECRET, secret.secretName, secret.items, secret.optional, _default_file(secret), inputs
         )
     if source.HasField("downwardAPI"):
-        return _downward_api_files(source.downwardAPI.items, _default(source.downwardAPI), inputs)
+        return _downward_api_files(source.downwardAPI.items, _default_file(source.downwardAPI), inputs)
     found: Files = {}
-    default = _default(source.projected)
+    default = _default_file(source.projected)
     for part in source.projected.sources:
         found |= _projected(part, default, inputs)
     return found
 
 
-def _default(
+def _default_file(
     source: core.ConfigMapVolumeSource
     | core.SecretVolumeSource
     | core.DownwardAPIVolumeSource
     | core.ProjectedVolumeSource,
 ) -> VolumeFile:
-    """An empty file with the volume's default mode and owner."""
+    """Returns an empty file with the volume's default mode and its default owner (the uid `defaultUser`)."""
     mode = source.defaultMode if source.HasField("defaultMode") else _MODE_DEFAULT
     return VolumeFile(b"", mode, source.defaultUser if source.HasField("defaultUser") else -1)
 
@@ -146,8 +146,9 @@ def _projected(part: core.VolumeProjection, default: VolumeFile, inputs: Content
 def _bundle(
     projection: core.ClusterTrustBundleProjection, default: VolumeFile, inputs: ContentInputs
 ) -> VolumeFile:
-    # The master sends the selected ClusterTrustBundles as a synthetic ConfigMap. It has their PEM under the
-    # key CERTIFICATES, an error message under the key PROBLEM, or no key if no bundle matches.
+    # The master sends the node the selected ClusterTrustBundles in the form of a ConfigMap, which is not in
+    # the API. It has their PEM under the key CERTIFICATES, an error message under the key PROBLEM, or no key
+    # if no bundle matches.
     name = trust_bundles.bundle_config_map_name(projection)
     found = inputs.configs(CONFIG_MAP, name)
     data = dict(found.data) if isinstance(found, core.ConfigMap) else {}
@@ -162,8 +163,8 @@ def _token(
 ) -> VolumeFile:
     """Returns a token's file.
 
-    If the projection sets `user` or the volume sets `defaultUser`, the file gets that owner and the volume's
-    default mode. Otherwise `token_file` derives both from the pod's security context.
+    If the projection's `user` or the volume's `defaultUser` names an owner, the file gets that owner and the
+    volume's default mode. Otherwise `token_file` derives owner and mode from the pod's security context.
     """
     if projection.HasField("user") or default.user >= 0:
         return VolumeFile(
@@ -247,8 +248,9 @@ def _downward_value(item: core.DownwardAPIVolumeFile, inputs: ContentInputs) -> 
     if item.HasField("resourceFieldRef"):
         if not item.resourceFieldRef.containerName:
             raise EnvironmentFailure(f"{item.path}: resourceFieldRef needs a containerName")
-        # The container argument is a fallback for references without a containerName, so it is unused here.
-        return resource_value(pod, pod.spec.containers[0], item.resourceFieldRef, inputs.node)
+        # `resource_value` requires a container, but ignores it if the reference has a containerName.
+        ignored_container = pod.spec.containers[0]
+        return resource_value(pod, ignored_container, item.resourceFieldRef, inputs.node)
     if item.fieldRef.fieldPath == "metadata.labels":
         return _lines(pod.metadata.labels)
     if item.fieldRef.fieldPath == "metadata.annotations":

@@ -1,11 +1,11 @@
 """Serves the API metrics.k8s.io: the current CPU and memory usage of nodes and pods.
 
 It replaces metrics-server for `kubectl top`, k9s and autoscalers. The node agents measure the usage, and
-`MetricsService` provides their reports. `assembly.py` registers the handlers.
+`MetricsService` provides their reports.
 
-A call's `target` is what its URL names: the API group, the namespace, and the object's name or "" for a list.
-Its `route` describes the resource that is served there, and `route.type` has that resource's apiVersion, kind
-and protobuf class. A handler returns the response, or None if `send_body` has already streamed it.
+`call.target` is the parsed URL: the API group, the namespace, and the object's name or "" for a list.
+`call.route` describes the requested resource, `nodes` or `pods`, and `call.route.type` has its apiVersion,
+kind and protobuf class. A handler returns the response, or None if `send_body` has already streamed it.
 """
 
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ from orchestra.pb.rest_v1_pb2 import ContainerMetrics, NodeMetrics, PodMetrics
 
 # An object, with the usage that its row of a Table shows.
 Row = tuple[NodeMetrics | PodMetrics, metrics.Usage]
-# Agents before Orchestra 0.5.0 do not report the window of their measurement. It is at least this long.
+# The window to assume for node agents before Orchestra 0.5.0, which measure at least this long but report 0.
 _WINDOW_MS_MIN = 1000
 
 
@@ -44,7 +44,10 @@ class UsageApi:
         fields = parse_field_selector(call.query.text("fieldSelector"), NodeMetrics)
         request = metrics.NodesRequest(name=call.target.name, label_selector=call.query.text("labelSelector"))
         rows = [
-            (NodeMetrics(usage=_resource_list(node.usage), **self._common_fields(node, None)), node.usage)
+            (
+                NodeMetrics(usage=_resource_list(node.usage), **self._common_fields(node, namespace=None)),
+                node.usage,
+            )
             for node in (await self._usage.Nodes(request)).nodes
             if node.HasField("usage")
         ]
@@ -93,7 +96,7 @@ def _resource_list(usage: metrics.Usage) -> dict[str, meta.Quantity]:
 
 async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
     """Answers with one object, a list or a Table, as the request asks. Raises: NotFound."""
-    # This chooses the format by the Accept header, and offers a conversion to a Table.
+    # Chooses the format by the Accept header. The argument lets the client ask for a Table, as kubectl does.
     response_format = call.negotiate_format(formats.TABLE)
     target = call.target
     if target.name and not rows:
@@ -136,8 +139,9 @@ async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
         }
         for obj, usage in rows
     )
-    # The default `ResponseFormat` is JSON. [:-1] removes the final line break.
-    encoded = (formats.encode_document(formats.ResponseFormat(), row)[:-1] for row in rendered)
+    as_json = formats.ResponseFormat(media_type=formats.JSON)
+    # [:-1] removes the final line break.
+    encoded = (formats.encode_document(as_json, row)[:-1] for row in rendered)
     return await call.send_body(
         response_format.media_type,
         formats.encode_document_with_items(response_format, table, "rows", encoded),

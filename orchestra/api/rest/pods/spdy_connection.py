@@ -22,8 +22,10 @@ STREAMS_MAX: Final = 512
 # How long a client may take to open all streams of an exec or attach, or both of a forwarded connection.
 OPEN_TIMEOUT_SECONDS: Final = 30.0
 _PROTOCOL_HEADER: Final = "x-stream-protocol-version"
-# Other tasks run after this many events.
+# `listen` yields to the event loop after this many events.
 _EVENTS_PER_YIELD: Final = 128
+# In SPDY, a server's pings have even ids and a client's have odd ones.
+_SERVER_PING_ID: Final = 2
 
 # Is called with each new stream and its headers, and returns whether to accept the stream. An accepted stream
 # counts against STREAMS_MAX until it is passed to `SpdyConnection.forget`.
@@ -55,7 +57,7 @@ def choose_spdy_protocol(request: HttpRequest, supported: Sequence[str]) -> str:
 
 
 async def upgrade_to_spdy(request: HttpRequest, version: str) -> SpdyTransport:
-    """Switches the request's connection to SPDY."""
+    """Sends 101 Switching Protocols, and returns the request's connection as a transport for SPDY."""
     await request.switch((("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), (_PROTOCOL_HEADER, version)))
 
     async def linger() -> None:
@@ -84,10 +86,7 @@ def websocket_transport(socket: WebSocket) -> SpdyTransport:
 
 
 class SpdyConnection:
-    """A connection whose channels the client opens, at most STREAMS_MAX at a time.
-
-    It implements the protocol `channels.MultiplexedConnection`, the interface for a connection with channels.
-    """
+    """A connection whose channels the client opens, at most STREAMS_MAX at a time."""
 
     def __init__(self, transport: SpdyTransport, accept: Accept) -> None:
         self._transport = transport
@@ -125,9 +124,9 @@ class SpdyConnection:
         match event:
             case spdy.Data(stream, data, is_last) if stream in self._channels:
                 channel = self._channels[stream]
-                # While the inbox is full, `deliver` waits, and periodically sends this PING to notice a
-                # disconnected client. In SPDY, a server's pings have even ids and a client's have odd ones.
-                await deliver(channel.inbox, data, partial(self._transport.write, spdy.ping(2)))
+                # While the inbox is full, `deliver` waits, and periodically pings to notice a lost client.
+                send_ping = partial(self._transport.write, spdy.ping(_SERVER_PING_ID))
+                await deliver(channel.inbox, data, send_ping)
                 if is_last:
                     channel.inbox.end()
             case spdy.Opened():
@@ -149,7 +148,7 @@ class SpdyConnection:
         self._stream_ids[channel] = stream
         if event.is_last:
             channel.inbox.end()
-        # No other task has run since `_accept` was called, so this reply precedes all data of the stream.
+        # The acceptance must precede the stream's data. It does, since nothing was awaited after `_accept`.
         await self._transport.write(self._encoder.accept(stream))
 
     async def _send(self, stream: int, data: bytes, is_last: bool) -> None:

@@ -48,11 +48,12 @@ class DeploymentReconciler:
         self._objects = context.objects
         self._recorder = context.recorder("deployment-controller")
         self._clock = context.clock
-        # Makes the writes, and remembers them until the informers' caches show them. Its `mutate` applies a
-        # function to the latest version of an object, and writes the result unless that returns False.
+        # Makes the writes, and remembers each under a Deployment's key until the informers' caches show it.
+        # `mutate` calls a function that edits the latest version of an object, and saves if it returns True.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # Finds, adopts and releases the Deployments' ReplicaSets. It has the informers of both kinds.
+        # Finds, adopts and releases the Deployments' ReplicaSets.
         self._dependents = Dependents(context, DEPLOYMENT, REPLICA_SET, self.queue, self._writes)
+        # The informers of Deployments, ReplicaSets and pods.
         self._deployments = self._dependents.owners
         self._sets = self._dependents.cache
         self._pods = context.informers.of(POD)
@@ -101,9 +102,9 @@ class DeploymentReconciler:
         for event in plan.events:
             self._recorder.record(deployment, event.type, event.reason, event.message)
         if plan.revision is not None:
-            # In Kubernetes, this annotation is written through deployments/status, so admission webhooks for
-            # plain `deployments` never see the write. To match that, present it to admission as a status
-            # write. Admission reads the writer and the subresource from the context variable AUTHOR.
+            # Kubernetes writes this annotation through deployments/status, so admission webhooks for plain
+            # `deployments` are not called. For the same effect, label this write as one to "status" in the
+            # context variable AUTHOR, from which admission reads the writer and the subresource.
             with writing_as(replace(AUTHOR.get(), subresource="status")):
                 await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:

@@ -2,7 +2,7 @@
 
 The checks in this package produce observations. The dashboard's overview shows them, and so do the commands
 `orchestra doctor`, which checks the cluster's health, and `orchestra why`, which explains one object's
-problems. The details that the user has no permission to read are removed first.
+problems. Before an observation is shown, `redacted` removes the details that the user may not read.
 """
 
 from collections.abc import Callable, Iterable
@@ -29,7 +29,7 @@ class Cause(Enum):
     SELECTOR = auto()
     # The pods are ready, but do not serve the targetPort.
     TARGET_PORT = auto()
-    # The workload wants no pods. This excludes an idle workload that is scaled up when a client connects.
+    # The workload has 0 replicas. Not used if Orchestra will scale it up as soon as a client connects.
     SCALED_TO_ZERO = auto()
 
 
@@ -37,10 +37,9 @@ class Cause(Enum):
 class Observation:
     """One statement about an object."""
 
-    # BAD: requests fail. BUSY: a warning, or something in progress. IDLE (inactive on purpose) or WELL: no
-    # fault.
+    # BAD: requests fail. BUSY: a warning, or something in progress. IDLE: inactive on purpose. WELL: healthy.
     state: pb.State.ValueType
-    # Whole sentences, which call the checked object "it", as in "It has a fault."
+    # The message for the user, in whole sentences. It does not name the checked object: "It has a fault."
     text: str
     # The RBAC permissions that a user needs to see the text and the advice, besides reading the object.
     # Each `Attributes` is a verb, an API group, a resource and a namespace.
@@ -48,8 +47,8 @@ class Observation:
     # How to fix the fault, and a shell command for that. Either may be "".
     advice: str = ""
     command: str = ""
-    # Whether a BUSY observation is harmless or will probably go away. Only `orchestra why` and the
-    # dashboard's "Why?" show such an observation.
+    # Whether a BUSY observation is harmless or will probably go away. It is then shown only to a user who
+    # asks about this object, with `orchestra why` or in the dashboard.
     is_minor: bool = False
     cause: Cause = Cause.OTHER
     # For Cause.TARGET_PORT: the name of a pod that does not listen on the port.

@@ -5,11 +5,12 @@ serialized protobuf message. No Python package has the classes for that message,
 wire format itself; the numbers in the code are the field numbers of syntax.proto.
 
 The library refuses more than 32 levels of nesting, and counts each operator of `a + b + c` as a level. Such
-an expression is parsed in "pieces": subexpressions that `chains.py` chooses, and whose trees are then joined.
-A `Span` is the start and the end offset of a piece.
+an expression is parsed in "pieces": `find_pieces` cuts it into complete subexpressions, which are parsed
+separately, and their trees are joined. A `Span` is the start and the end offset of a piece.
 
-The fields of an `ExprNode` are its kind, its offset in the text, a name, a value, and its subexpressions.
-The kind "fold" is a comprehension: the loop to which a macro such as `all` or `map` expands.
+An `ExprNode` has a kind, an offset in the text, and the fields `name`, `value` and `args`, whose meaning for
+each kind is in `tree.py`. The kind "fold" is a comprehension: the loop to which a macro such as `all` or
+`map` expands.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/proto/cel/expr/syntax.proto
 """
@@ -53,15 +54,15 @@ def parse(text: str) -> ExprNode:
     """Returns the syntax tree of an expression. Raises: CompileError."""
     if len(text) > LENGTH_MAX:
         raise CompileError(f"expression code point size exceeds limit: size: {len(text)}, limit {LENGTH_MAX}")
-    # This replaces lone surrogates, which UTF-8 cannot encode.
+    # `utf8` encodes the text, and replaces lone surrogates with "?".
     text = utf8(text).decode()
     try:
-        return _Reader(text, []).read((0, len(text)), 0)
+        return _Reader(text, spans=[]).read((0, len(text)), depth=0)
     except _TooDeep:
         spans = list(islice(find_pieces(text), _PIECES_MAX + 1))
         if len(spans) > _PIECES_MAX:
             raise CompileError(_TOO_DEEP) from None
-    return _Reader(text, spans).read((0, len(text)), 0)
+    return _Reader(text, spans).read((0, len(text)), depth=0)
 
 
 class _TooDeep(CompileError):
@@ -90,8 +91,9 @@ def _parse_with_library(text: str, start: int) -> Fields:
         if "recursion limit" in str(error).partition("\n")[0]:
             raise _TooDeep(_TOO_DEEP) from None
         if start:
-            # Fail again with blanks in front, so that the error has the line and column in the whole text.
-            _parse_with_library(_blank_out(text[:start]) + text[start:], 0)
+            # The error's position is relative to the piece. Parse the piece again, padded to its place in the
+            # whole text: that raises the same error with the right line and column.
+            _parse_with_library(_blank_out(text[:start]) + text[start:], start=0)
         raise CompileError(_syntax_error_message(text, str(error))) from None
     # `packed` is a google.protobuf.Any, whose field 2 is the ParsedExpr. In that, field 2 is the root Expr.
     parsed = _decode_fields(_decode_fields(packed)[2][0])

@@ -1,13 +1,13 @@
 """Confines a node's credential to its own objects, as Kubernetes' admission plugin NodeRestriction does.
 
 `admission/plugins.py` calls `write_refusal` for each API write by a node, and `authorizer.py` calls
-`is_bound` for the Node authorizer. Orchestra's own node agents do not write through the API, but send their
-updates over one long gRPC stream, which is checked in `control/agents`. Token requests are checked in
-`api/requests/tokens.py`.
+`is_bound` for the Node authorizer. Orchestra's node agents, unlike kubelets, report to the control plane over
+a gRPC stream and not through the API. That stream is checked in `control/agents`, not here. Token requests
+are checked in `api/requests/tokens.py`.
 
 In a `Request`, `obj` is the new object, or for a delete a copy of the stored one. `old` is the stored object,
-or None for a create, and `existing` returns `old` after asserting that it is not None. `same` compares two
-messages, and treats an unset field and its zero value as equal wherever Kubernetes does.
+or None for a create. `existing` is `old` with an assertion that it is not None. `same` compares two messages
+as Kubernetes would: for example, `workingDir: ""` equals an unset `workingDir`.
 """
 
 from collections.abc import Callable, Mapping
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 _KUBELET_SIGNERS: Final = ("kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet")
 # The fields of a PersistentVolumeClaim's status that a node writes when it has resized the volume.
 _RESIZE_FIELDS: Final = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
-# The masters (the control-plane servers) keep their own records of a node in annotations with this prefix.
+# The masters (the control-plane servers) store data about a Node in its annotations with this prefix.
 _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 
@@ -58,8 +58,8 @@ def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attr
         kind = kinds.PERSISTENT_VOLUME_CLAIM
         namespace = volume.spec.claimRef.namespace
         name = volume.spec.claimRef.name
-    # A node writes its mirror pods itself, so their references must not give it access to anything. Only a
-    # mirror pod has a `mirrored_hash`.
+    # A node writes its mirror pods itself, so their references must not give it access to anything.
+    # `mirrored_hash` returns a pod's mirror annotation, or "" if it is no mirror pod.
     pods = cache(kinds.POD).by_index(BY_NODE, node)
     return any(
         pod.metadata.namespace == namespace and not mirrored_hash(pod) and _uses(pod, kind, name)
@@ -111,10 +111,12 @@ def _name_of(request: Request) -> str:
 def _stores_metadata(request: Request) -> bool:
     """Whether a write can change the object's metadata.
 
-    `strict` is true for a write through Kubernetes' REST API, where a status update stores metadata too. In
-    Orchestra's own gRPC API it stores only the status, so the caller may leave the rest of the object out.
+    In Kubernetes' REST API, even a status update stores the metadata that it is sent. In Orchestra's own gRPC
+    API, a status update stores only the status.
     """
-    return not request.subresource or request.write_options.strict
+    # For built-in kinds, only the REST API asks for strict validation.
+    is_rest_request = request.write_options.strict
+    return not request.subresource or is_rest_request
 
 
 def _changed_keys(new: Mapping[str, str], old: Mapping[str, str]) -> list[str]:
@@ -142,10 +144,10 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
             return f'node "{node}" is not allowed to set the following labels: {labels}'
         return f"is not allowed to modify labels: {labels}"
     if request.subresource:
-        # The store ignores the spec and the masters' annotations in a write of the status.
+        # The checks below are needless: a status write cannot change the spec or the masters' annotations.
         return ""
-    # Kubernetes has neither of the next two rules. In Orchestra every node routes traffic by the other
-    # nodes' podCIDRs, and the masters act on the annotations with _MASTERS_PREFIX.
+    # Kubernetes has neither of the next two rules. A node that chose its podCIDRs could attract the traffic
+    # for other nodes' pods, and the masters trust the annotations with _MASTERS_PREFIX.
     if new.spec.podCIDRs and new.spec.podCIDRs != old.spec.podCIDRs:
         return f'node "{node}" is not allowed to choose its podCIDRs'
     changed = _changed_keys(new.metadata.annotations, old.metadata.annotations)
