@@ -1,8 +1,8 @@
 """Implements `orchestra explain`, which prints the documentation of a kind or a field, like kubectl's.
 
-A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message, and in
-which a field's "shape" is its type. A custom kind is explained from the JSON schema in its
-CustomResourceDefinition, which is fetched from the server.
+A built-in kind needs no server. Its fields come from a `Schema`, which describes a protobuf message. There,
+`Field.shape` is an enum for the field's type, such as INT32 or QUANTITY. A custom kind is explained from the
+JSON schema in its CustomResourceDefinition, which is fetched from the server.
 
 A kind's `message` is its protobuf class, and its `resource` is its plural name with its API group.
 `field_doc(kind, message, field)` returns a field's description. The kind may be None for a message that all
@@ -99,7 +99,7 @@ def _field_rows(schema: Schema, *, is_top_level: bool) -> list[tuple[str, str, b
 
 
 def _enum_values(schema: Schema, name: str) -> list[str]:
-    """Returns the values that a field allows (its `choices`), or nothing if it is a list or not an enum."""
+    """Returns the values that an enum field allows, or nothing if the field is a list or not an enum."""
     field = schema.by_name.get(name)
     return [] if field is None or field.is_list else [each or '""' for each in choices(schema.name, name)]
 
@@ -138,8 +138,8 @@ def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) ->
     """
     lines = _header_lines(kind)
     if len(path) == 1 and path[0] in ("apiVersion", "kind"):
-        doc = field_doc(kind, kind.kind, path[0])
-        lines += [f"FIELD: {path[0]} <string>", "", "", "DESCRIPTION:", _paragraph(doc, 4), ""]
+        doc = field_doc(kind, message=kind.kind, field=path[0])
+        lines += [f"FIELD: {path[0]} <string>", "", "", "DESCRIPTION:", _paragraph(doc, indent=4), ""]
         return "\n".join(lines) + "\n"
     parent, field, child = _resolve_path(kind, path)
     doc = message_doc(kind, _short_name(child)) if child is not None else ""
@@ -153,7 +153,7 @@ def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) ->
         ]
         own_doc = field_doc(kind, _short_name(parent), field.name)
         doc = own_doc if not doc or own_doc == doc else f"{own_doc} {doc}".strip()
-    lines += ["DESCRIPTION:", _paragraph(doc or "<no description>", 4), "    "]
+    lines += ["DESCRIPTION:", _paragraph(doc or "<no description>", indent=4), "    "]
     if child is not None:
         lines.append("FIELDS:")
         is_top_level = not path
@@ -181,16 +181,16 @@ def _as_json_schema(message: Schema) -> dict[str, Any]:
 
 
 async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str]) -> str:
-    # `served` is the API's discovery entry for a custom kind. It has the JSON schema only on request.
-    served = await session.client.kind(kind.served.resource, with_schema=True)
+    # `kind.served` is the server's earlier description of the kind, which lacks the JSON schema.
+    description = await session.client.kind(kind.served.resource, with_schema=True)
     # The schemas of the top-level fields that every object has, and that a CustomResourceDefinition may leave
-    # out. `field_doc` has their descriptions under the message name "".
+    # out. They belong to no particular message, so `field_doc` gets no message name.
     every_object = {
-        name: {"type": "string", "description": field_doc(None, "", name)}
+        name: {"type": "string", "description": field_doc(kind=None, message="", field=name)}
         for name in ("apiVersion", "kind", "metadata")
     }
     every_object["metadata"] |= {**_as_json_schema(schema_of(meta.ObjectMeta)), "$name": "ObjectMeta"}
-    schema = json.loads(served.schema or "{}")
+    schema = json.loads(description.schema or "{}")
     recursive = session.options.recursive
     lines = [*_header_lines(kind), *explain_schema(schema, every_object, path, recursive=recursive)]
     # The text comes from the cluster, so `printable` escapes characters that would control the terminal.
@@ -212,8 +212,9 @@ def _split_kind_and_path(
         steps = prefix.split(".")
         return path[len(steps) :] if path[: len(steps)] == steps else None
 
-    # A custom kind may have the name of a built-in one. It wins if the argument includes its API group, or if
-    # --api-version matches it. `served_named` finds a kind by any of its names, including the short ones.
+    # A custom kind may have the name of a built-in one. The custom kind is chosen if the argument includes
+    # its API group, or if --api-version matches it. `served_named` returns the kind in a list that has `name`
+    # as its plural, singular or short name, or else None.
     matching_kinds = [
         each for each in custom if api_version in ("", each.api_version) and served_named([each], name)
     ]
@@ -236,6 +237,7 @@ def _may_name_custom_kind(words: Sequence[str], api_version: str) -> bool:
     if kind is None:
         return False
     if api_version:
+        # The API group of a custom kind always contains a dot.
         return api_version != kind.api_version and "." in api_version
     built_in_words = ("apiVersion", "kind", kind.group.partition(".")[0], *schema_of(kind.message).by_name)
     return len(words) > 2 and words[1] not in built_in_words
@@ -250,7 +252,7 @@ async def _explain(session: Session) -> int:
     if _may_name_custom_kind(words, session.options.api_version):
         with suppress(OrchestraError):
             custom = await session.custom_kinds()
-    # Otherwise, the custom kinds are fetched only if no built-in kind matches.
+    # `with_custom_kinds` calls `look_up([])`. If no kind matches, it fetches the custom kinds and retries.
     kind, path = look_up(custom) if custom else await with_custom_kinds(session, look_up)
     if isinstance(kind, CustomKind):
         session.write(await _explain_custom(session, kind, path))

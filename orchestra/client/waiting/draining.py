@@ -1,7 +1,7 @@
 """Implements `orchestra drain`: evicts the pods of a cordoned node, within their PodDisruptionBudgets.
 
 Unlike kubectl, it can also wait for replacements: it does not evict a workload's last ready pod while another
-pod is starting, and it ends only when each workload has as many ready pods as before.
+of its pods is starting, and it ends only when each workload has as many ready pods as before.
 
 Orchestra can replicate a node-local PersistentVolume by regularly copying it to another node. After the pods
 have stopped, the drain waits for one more copy of each such volume (the "last copy"), so that the replica has
@@ -102,11 +102,11 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
 
     `say` prints progress, and `warn` prints warnings.
 
-    Raises: Reported (an error with several lines) if a pod prevents the drain, in which case nothing is
-    evicted, or after the timeout. Also ApiError.
+    Raises: Reported, an error with a line for each problem, after the timeout or if a pod prevents the drain.
+    In the second case nothing is evicted. ApiError if a request fails.
     """
-    answer = await client.list(POD, "", fields=f"spec.nodeName={node}", labels=options.pod_selector)
-    # Skip mirror pods, which `mirrored_hash` identifies, because the node would start them again.
+    answer = await client.list(POD, namespace="", fields=f"spec.nodeName={node}", labels=options.pod_selector)
+    # Skip mirror pods, because the node would recreate them. `mirrored_hash` is "" for all other pods.
     pods = [pod for pod in answer.items if not mirrored_hash(pod)]
     pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
     problems = drain_blocker_lines(pods, options)
@@ -128,8 +128,8 @@ class _TrackedWorkload:
     # The number of its ready pods before the first eviction. None until it is read, and 0 if reading is
     # forbidden.
     ready_before: int | None = None
-    # Held from counting the ready pods until the eviction, so that two evictions cannot each count on the
-    # other's pod.
+    # Held from counting the ready pods until the eviction. Otherwise the last two ready pods could be evicted
+    # at once, each because the other is still ready.
     eviction_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -159,6 +159,7 @@ class _Evictions:
             async with asyncio.timeout(self._options.timeout_seconds):
                 await self._evict_all(pods)
                 if not self._options.dry_run:
+                    # This call keeps an entry in `_pending` for each volume copy that it waits for.
                     await wait_for_last_copies(self._client, node, self._pending, self._warn)
         except TimeoutError:
             return [f"timed out waiting for {name}: {why}" for name, why in self._pending.items()]
@@ -241,7 +242,8 @@ class _Evictions:
         """Retries until the pod's budgets allow the eviction. The uid precondition makes retries safe."""
         name = f"pod {name_of(pod)}"
         backoff = Backoff(*_RETRY_MS)
-        # The number of requests that got no answer, as when an API server crashes.
+        # The number of requests that got no answer, as when an API server crashes. After more than
+        # UNANSWERED_MAX of them, the drain fails.
         unanswered = 0
         while True:
             try:
@@ -279,6 +281,7 @@ class _Evictions:
         try:
             return await tracked.reader.read()
         except Forbidden as error:
+            # If the user has asked to wait without a time limit, do not go on without waiting.
             if self._replacements_deadline is None:
                 raise
             if tracked.ready_before is None:
@@ -294,8 +297,9 @@ class _Evictions:
             grace = options.grace_seconds
             dry_run = bool(options.dry_run)
             if grace == 0 and is_fenced(pod):
-                # A "fenced" pod is a StatefulSet's pod that must have stopped before it is replaced. With a
-                # grace period of 0 its object would vanish, and it would be replaced while it may still run.
+                # Orchestra "fences" a StatefulSet's pod: it keeps the Pod object until the containers have
+                # certainly stopped. A grace period of 0 would bypass that, so that the pod and its
+                # replacement could run at the same time.
                 grace = 1
             await call(
                 metadata.namespace, metadata.name, grace_seconds=grace, uid=metadata.uid, dry_run=dry_run
@@ -305,10 +309,11 @@ class _Evictions:
             try:
                 return await remove_with(self._client.evict)
             except NotSupported:
+                # Servers of earlier Orchestra releases have no eviction API.
                 self._warn(f"Warning: the master is too old for budgets: deleting pod {name_of(pod)}")
         return await remove_with(partial(self._client.delete, POD))
 
 
-# Aliases for programs that use the names of earlier releases.
+# The names of these two functions in earlier releases, for programs that still import them.
 objection = drain_blocker
 refused = drain_blocker_lines

@@ -46,8 +46,8 @@ class SchedulerCache:
         # The pending pods, including the unschedulable ones.
         self.queue = SchedulingQueue()
         # Groups pods that fit no node by shape, and checks after a change whether a group fits a node now.
-        # That check cannot account for volumes, NetworkPolicies or preemption. So pods that depend on these
-        # are also retried after every change that might help them, by `queue.retry_unschedulable`.
+        # For some pods, such as those with volumes, that check is not enough. `queue.retry_unschedulable`
+        # retries only those pods, and is called after every change that might help them.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}
@@ -59,9 +59,9 @@ class SchedulerCache:
         # The uids of the pods that cannot be bound yet, and for which the Binder is making other writes: it
         # evicts their victims, requests their volumes, or reports them as unschedulable.
         self.preparing: set[str] = set()
-        # By uid, the node on which a pod was reserved before its current scheduling attempt. An attempt first
-        # releases the reservation, and may then be interrupted because it takes too long. This remembers the
-        # node for the next attempt, which chooses it again if the pod still fits there.
+        # By uid, the node on which a pod was in `reserved` when the scheduler began to choose its node again.
+        # The scheduler first removes the pod from that node, and may abort the choice if it takes too long.
+        # The next attempt then finds the node here, and keeps it if the pod still fits there.
         self.previous_nodes: dict[str, str] = {}
         self._has_node_changed = False
 
@@ -92,8 +92,8 @@ class SchedulerCache:
             if fits:
                 self.queue.retry(key)
             else:
-                # The pod still fits no node. A retry after its back-off updates the reasons that its
-                # PodScheduled condition gives.
+                # The pod still fits no node, but the message in its PodScheduled condition may be outdated.
+                # `retry_soon` waits for the pod's back-off, whereas `retry` does not.
                 self.queue.retry_soon(key, now_ns)
 
     def dequeue(self, key: str) -> None:
@@ -123,7 +123,7 @@ class SchedulerCache:
             self._forget(key, known_uid)
         if pod is None:
             return
-        # To save memory, the view gets this same string object for the uid, and an interned node name.
+        # `setdefault` reuses the stored string, so that memory holds each uid only once.
         uid = self.uids.setdefault(key, pod.metadata.uid)
         if pod.status.phase in FINISHED:
             self.dequeue(key)
@@ -133,8 +133,8 @@ class SchedulerCache:
             self.dequeue(key)
             if not self._is_as_assumed(pod):
                 # `as_placed` drops the node affinity from the shape, since the pod already has its node.
-                has_freed_resources = self.view.place(uid, sys.intern(node), as_placed(shape_of(pod)))
-                if has_freed_resources:
+                had_other_node_or_shape = self.view.place(uid, sys.intern(node), as_placed(shape_of(pod)))
+                if had_other_node_or_shape:
                     self.queue.retry_unschedulable(self._clock.monotonic_ns())
             self.assumed.discard(uid)
             self.reserved.pop(uid, None)
@@ -157,7 +157,7 @@ class SchedulerCache:
         return placed is not None and placed.labels == labels_of(pod) and not is_terminating
 
     def _record_failure(self, pod: core.Pod) -> None:
-        """Lowers the score of a failed pod's node for the other pods of its controller."""
+        """Makes the controller's other pods avoid a failed pod's node for a while, unlike kube-scheduler."""
         if any(each.reason == EVICTION_API_CAUSE.reason for each in pod.status.conditions):
             # It was evicted through the API, as in a drain. That must not keep pods off the node afterwards.
             return

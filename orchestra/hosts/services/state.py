@@ -1,12 +1,13 @@
 """The state file of Orchestra's own service supervisor, and functions that signal the processes named in it.
 
-On a machine without systemd, a supervisor process (`supervisor.py`) runs a master or a node agent as its
-child, and writes this file. `orchestra service` reads it to report the status, and to stop both processes.
+On a machine without systemd, a supervisor process (`supervisor.py`) runs a control plane server or a node
+agent as its child, and writes this file. `orchestra service` reads it to report the status, and to stop both
+processes.
 
 Processes are named by an "identity" (see `process_identity`) and not by a pid, since pids are reused.
 
-A supervisor may be stopped by the `orchestra service` of another Orchestra release. So fields may be added to
-the file, but never renamed or changed.
+After an upgrade, `orchestra service` may read the file of a supervisor that still runs the earlier release.
+So fields may be added to the file, but never renamed or changed.
 """
 
 import contextlib
@@ -34,7 +35,7 @@ class SupervisorState(NamedTuple):
     # The identities of the supervisor's process and of its child. Each is "" if that process does not run.
     supervisor: str = ""
     child: str = ""
-    # Whether the current child has reported READY=1 through sd_notify.
+    # Whether the current child has sent READY=1 to the supervisor, which speaks systemd's sd_notify protocol.
     is_ready: bool = False
     # The STATUS text that the child has reported last, such as "serving".
     status: str = ""
@@ -53,7 +54,7 @@ def load_state(path: Path) -> SupervisorState:
     try:
         stored = json.loads(path.read_bytes())
     except (FileNotFoundError, ValueError):
-        # The file is in /run. If that is on a disk and not a tmpfs, a power failure can leave the file empty.
+        # A power failure can leave the file empty, because `save` does not sync it to the disk.
         return SupervisorState()
     state = SupervisorState(**{name: stored[name] for name in SupervisorState._fields if name in stored})
     if not is_alive(state.supervisor):

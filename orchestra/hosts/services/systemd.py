@@ -1,4 +1,7 @@
-"""Implements `orchestra service` on machines with systemd, where a master or a node agent runs as a unit."""
+"""Implements `orchestra service` on machines with systemd.
+
+The service is a systemd unit that runs either a control plane server ("master") or a node agent.
+"""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -25,9 +28,9 @@ def status_of(unit: Mapping[str, str]) -> ServiceStatus:
     state = unit["ActiveState"]
     restarts = int(unit.get("NRestarts", 0))
     if state in ("active", "reloading"):
-        return running_status(
-            int(unit["MainPID"]), unit["StatusText"], f"restarts: {restarts}" if restarts else ""
-        )
+        restarts_remark = f"restarts: {restarts}" if restarts else ""
+        # The text is "running as process PID", followed by the other two arguments.
+        return running_status(int(unit["MainPID"]), unit["StatusText"], restarts_remark)
     if "auto-restart" in unit["SubState"]:
         return ServiceStatus(0, f"about to start again: it has ended ({unit['Result']})")
     return ServiceStatus(0, {"activating": "starting", "deactivating": "stopping"}.get(state, "stopped"))
@@ -36,8 +39,9 @@ def status_of(unit: Mapping[str, str]) -> ServiceStatus:
 class SystemdService(SystemService):
     """A service that systemd runs, controlled through systemctl and journalctl.
 
-    `layout.role` is "master" or "agent", and `layout.unit` is the path of the unit file. `SystemService`
-    documents the methods. Its `_start_error` builds the error for a failed start, with the log's last lines.
+    The base class documents the public methods. It also provides `layout`, whose `role` is "master" or
+    "agent" and whose `unit` is the path of the unit file, and `_start_error(problem)`, which returns an
+    exception with that text and the last lines of the service's log.
     """
 
     @property
@@ -66,8 +70,8 @@ class SystemdService(SystemService):
         except CommandTimeout:
             raise self._start_error(f"is not ready after {seconds:g}s") from None
         except OrchestraError as error:
-            # An error without "Job for" means that systemd has not even tried to start the unit. The log has
-            # nothing to add then, so systemctl's own error is passed on.
+            # If the unit was started and failed, systemctl prints "Job for UNIT failed". Otherwise the
+            # service's log has nothing to add, so systemctl's own error is passed on.
             if "Job for" not in str(error):
                 raise
             run_command("journalctl", "--sync", check=False)

@@ -1,9 +1,10 @@
 """The health check of the network paths between nodes.
 
-Each node's agent (Orchestra's kubelet) sends probe packets to other nodes, and lists the faults in its Node
-condition PodNetwork. This module combines those reports into a few findings (a fault with its remedy), which
-`cluster.py` adds to those that `orchestra doctor` and the dashboard show. In the messages, "the tunnel" is
-the VXLAN tunnel that carries pod traffic where the network cannot route it.
+Each node's agent (Orchestra's kubelet) sends probe packets to other nodes, and lists the faults in the
+message of PodNetwork, a Node condition that Orchestra adds. This module combines those reports into a few
+findings (a fault with its remedy), which `orchestra doctor` and the dashboard show. In the messages, "the
+masters" are the control plane servers, and "the tunnel" is the VXLAN tunnel that carries pod traffic where
+the network cannot route it.
 """
 
 from collections import defaultdict
@@ -29,6 +30,7 @@ _TEXTS: Final = {
         "node {node} and {others} cannot reach each other, although the masters reach them",
         f"check the routes, and {_BETWEEN}: they have to pass pods' addresses or UDP port 4789",
     ),
+    # The network drops packets that have a pod's IP address, and also the VXLAN packets that would wrap them.
     PathFaultType.PodAddressesDropped: (
         "the network between node {node} and {others} drops pods' addresses, and the tunnel too",
         _OPEN_TUNNEL,
@@ -51,7 +53,7 @@ _LOSS_OF_A_PAIR: Final = (
 
 
 def send_only_nodes(ready: Sequence[core.Node]) -> list[str]:
-    """Returns the names of the nodes that are not ready, and that can send packets but receive none.
+    """Returns the names of the unready nodes whose packets reach a ready node, but that get none from it.
 
     It reads the reports of the `ready` nodes. PacketsDoNotArrive means that the reporting node gets packets
     from the node `fault.peer`, but that its own packets do not arrive there.
@@ -78,8 +80,8 @@ def path_findings(ready: Sequence[core.Node]) -> Iterator[Finding]:
     """
     names = {node.metadata.name for node in ready}
     reports = [(node, fault) for node, fault in _reported_faults(ready) if fault.peer in names]
-    # The pairs of nodes that already have a finding. The types of fault are ordered by severity, so each
-    # pair is reported only with its most severe fault.
+    # The pairs of nodes that already have a finding. The enum PathFaultType lists the most severe type first,
+    # so each pair is reported only with its most severe fault.
     explained: set[frozenset[str]] = set()
     for fault_type in PathFaultType:
         unexplained = [

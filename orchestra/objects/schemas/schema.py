@@ -1,8 +1,8 @@
 """The entry point of this package: prunes, defaults and validates whole custom objects by their schema.
 
 `orchestra.objects.custom.version` has one CustomSchema for each version of a CustomResourceDefinition, and
-the command line uses it to check manifests. "Rules" are the schema's CEL expressions, and a "fault" is an
-error that is not formatted yet.
+the command line uses it to check manifests. "Rules" are the schema's CEL expressions. A "fault" is the raw
+record of a failed check. `violations_of` turns faults into Violations, the errors that the user sees.
 """
 
 from typing import Any
@@ -34,11 +34,11 @@ _RULES_SKIPPED = Violation(
 class CustomSchema:
     """A version's openAPIV3Schema. It is compiled at first use.
 
-    `props` is the schema as the protobuf message JSONSchemaProps, to which no reference is kept.
+    `props` is the schema as the protobuf message JSONSchemaProps. It is copied, so the caller may change it.
 
-    An object is a dict of plain JSON values, at most 64 levels deep. Its top-level apiVersion, kind and
-    metadata are never changed, so callers may omit them. Only `validate` needs them, because a schema and its
-    rules may restrict apiVersion, kind, metadata.name and metadata.generateName.
+    An object is a dict of plain JSON values, at most 64 levels deep. Pruning and defaulting ignore its
+    top-level apiVersion, kind and metadata, so callers may omit those. `validate` needs them, because a
+    schema and its rules may restrict apiVersion, kind, metadata.name and metadata.generateName.
     """
 
     __slots__ = ("_state",)
@@ -65,12 +65,15 @@ class CustomSchema:
         """Removes unknown fields and disallowed nulls in place, and converts floats such as 1.0 to integers.
 
         Returns the unknown fields (reason FieldValueUnknown, with a suggestion in the message), and malformed
-        fields of embedded resources (FieldValueTypeInvalid). The latter are removed too, but must fail a
-        write.
+        fields of embedded resources (FieldValueTypeInvalid). Malformed fields are removed too, but the caller
+        must then reject the write.
         """
         pruner = Pruner(quiet=False)
-        # None is the path of the root. With `is_resource`, apiVersion, kind and metadata are left alone.
-        pruner.prune_object(self.root, obj, None, self.root.preserves_unknown, is_resource=True)
+        # `link` is the path of the value, and None at the root. With `is_resource`, apiVersion, kind and
+        # metadata are left alone.
+        pruner.prune_object(
+            self.root, obj, link=None, keep_unknown=self.root.preserves_unknown, is_resource=True
+        )
         return pruner.problems
 
     def default(self, obj: dict[str, Any]) -> bool:
@@ -90,7 +93,9 @@ class CustomSchema:
     def normalize_stored(self, obj: dict[str, Any]) -> None:
         """Prunes and defaults a stored object, whose schema may have changed since. It never fails."""
         # A `quiet` Pruner collects no problems.
-        Pruner(quiet=True).prune_object(self.root, obj, None, self.root.preserves_unknown, is_resource=True)
+        Pruner(quiet=True).prune_object(
+            self.root, obj, link=None, keep_unknown=self.root.preserves_unknown, is_resource=True
+        )
         try:
             self.default(obj)
         except TooLarge:
@@ -126,8 +131,8 @@ class CustomSchema:
 class _Validation:
     """The state of one call of `CustomSchema.validate`.
 
-    `old` is ABSENT in a create. `Validator` and `RuleRunner` take a value's path for their error messages:
-    None is the root, and (None, "status") is the root's field `status`.
+    `old` is ABSENT in a create. The argument `link` of `Validator` and `RuleRunner` is a value's path for
+    error messages, as (the parent's path, field name). The root's path is None.
     """
 
     __slots__ = ("_budget", "_comparison", "_obj", "_old", "_root", "_status_only")
@@ -168,7 +173,8 @@ class _Validation:
     def check_rules(self, warnings: list[str] | None) -> list[Violation]:
         """Checks the CEL rules. They see the whole object, even in a write to the status subresource."""
         runner = RuleRunner(self._budget, self._comparison)
-        runner.run(self._root, self._obj, None, self._old)
+        runner.run(self._root, self._obj, link=None, old=self._old)
+        # `ratcheted` has the faults of values that the update leaves unchanged. They are only warnings.
         if runner.ratcheted and warnings is not None:
             warnings += map(str, violations_of(runner.ratcheted))
         return violations_of(runner.faults) if runner.faults else []
@@ -176,8 +182,8 @@ class _Validation:
     def _run_validator(self, obj: dict[str, Any], old: Any) -> Validator:
         validator = Validator(self._budget, self._comparison)
         if not self._status_only:
-            validator.check(self._root, obj, None, old)
+            validator.check(self._root, obj, link=None, old=old)
         elif "status" in obj and "status" in self._root.properties:
             node = self._root.properties["status"]
-            validator.check(node, obj["status"], (None, "status"), old_field(old, "status"))
+            validator.check(node, obj["status"], link=(None, "status"), old=old_field(old, "status"))
         return validator

@@ -1,6 +1,6 @@
 """Checks the certificates of a webhook or an aggregated API against its caBundle, as Go's crypto/tls does.
 
-`api/requests/outbound/tls.py` calls this after each handshake. `base/go_x509` has the rules for chains.
+`api/requests/outbound/tls.py` calls this after each handshake. `go_x509` reimplements Go's crypto/x509.
 `read_bundle`, which parses a caBundle into the trusted certificates, is re-exported for callers.
 """
 

@@ -1,31 +1,35 @@
-"""The main loop of the puller, the agent's child process that downloads and unpacks images.
+"""The main loop of the puller, the node agent's child process that downloads and unpacks images.
 
 The images are kept in the *store*, a directory on the node. It has a folder for each unpacked layer, and for
 each image a *record*: a folder with its metadata. The *masters* are the cluster's control plane servers.
+Unlike in Kubernetes, they also serve an image registry, which is asked first for a name without a host.
+
+`orchestra push` can upload a folder of program files to that registry, as an image without a base image. This
+is a *pushed folder*. Its containers see it at /app, and use the node's own programs and libraries.
 
 The agent (`images/puller_process.py`) sends requests to standard input and reads replies from standard
 output. Each is a line of JSON, whose key `job` has the number of the job. There are two kinds of job.
 
 A *pull* takes these steps:
 
-1. The agent sends `pull` (the image name), `masters` and `tls_files` (how to reach the masters' built-in
-   registry, which is asked first for a name without a host), `registries` (the path of the file with
-   mirrors), `secrets` (the content of each pull secret, by its hash, called its digest), `known` (the id of
-   the local image of that name), and two flags, `only_masters` and `only_folders`. Either flag restricts the
-   pull to the masters' registry.
+1. The agent sends these keys:
+   - `pull`: the image name;
+   - `masters` and `tls_files`: the masters' addresses, and the TLS settings for connecting to them;
+   - `registries`: the path of the file that configures registry mirrors;
+   - `secrets`: the content of each pull secret, by the digest of that content;
+   - `known`: the id of the local image of that name;
+   - `only_masters`: do not ask any registry but the masters';
+   - `only_folders`: the same, and also treat any image but a pushed folder as missing. A node without Linux
+     namespaces sets it, because it can run no other images.
 2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of its files
    and folders in the store. If the registry shows that `known` is still current, `parts` is empty and the
-   pull ends. If the pull is restricted to the masters and they lack the image, the reply has no `id`.
+   pull ends. If only the masters may be asked and they lack the image, the reply has no `id`. If asking them
+   fails under `only_folders`, the reply has the error's text in the key `unanswered`, and no `id` either.
 3. If the agent lacks the image, it protects the parts from garbage collection, and sends `peers`: the URLs of
    other nodes that have the layers. The puller downloads the layers, and sends `progress` meanwhile.
 
-A *pushed folder* is an image that `orchestra push` has built without a base image. It contains only /app, and
-its containers get all other files from the node's root file system. A node without Linux namespaces can run
-no other images, so it sets `only_folders`, which treats all others as missing. With that flag, a failure to
-ask the masters is reported in the key `unanswered` instead of `error`.
-
-A *flatten* job merges the layer directories in `flatten` into one tree. It puts that into the folder named
-`key`, in the store's directory `flat`.
+A *flatten* job merges an image's layers into one directory tree. The request has the layers' paths in
+`flatten`, and a folder name in `key`. The result is written to STORE/flat/KEY.
 
 Each request also has the node's disk eviction `thresholds`: the bytes and the inodes that must stay free. A
 job's last reply is empty on success. On failure it has `error`, and `is_full` if the disk is full. The agent
@@ -153,7 +157,7 @@ class JobRunner:
                         raise
                     _reply(job, unanswered=str(error))
                     return
-                # This image label, orchestra.dev/base=node, identifies a pushed folder.
+                # A pushed folder has the label orchestra.dev/base=node (`labels.BASE` and `labels.NODE`).
                 if plan and (
                     not request["only_folders"] or plan.config.labels.get(labels.BASE) == labels.NODE
                 ):
@@ -164,7 +168,8 @@ class JobRunner:
         if request["only_masters"] or request["only_folders"]:
             return
         plan = None
-        # Each mirror, and finally the registry itself, has one source for each login and an anonymous one.
+        # The outer loop tries each mirror, and finally the registry itself. The inner loop tries each set of
+        # credentials for that server, and finally none.
         # `qualified` completes a name as Docker does: nginx:1 becomes docker.io/library/nginx:1.
         for sources in registry_sources(
             reference.qualified(), Path(request["registries"]), request["secrets"], errors
@@ -217,10 +222,11 @@ class JobRunner:
         await self._build(self._layout.records / plan.key, partial(self._write_record, plan))
 
     def _write_record(self, plan: PullPlan, top: Path) -> None:
-        """Fills the staged record folder of an image, which is the parent of `top`.
+        """Writes the image's metadata file into its unfinished record folder, the parent of `top`.
 
-        It writes the image's metadata file. It creates `top`, an extra top layer, if overlayfs would show a
-        directory wrongly: for example, a layer that lists tmp/x but not tmp would hide the real mode of /tmp.
+        If needed, it also creates `top`, an extra layer above all others that corrects directories' metadata.
+        For example, a layer whose archive has tmp/x but no entry for tmp is unpacked with a default mode for
+        tmp. Overlayfs would show that mode, instead of the mode 1777 that /tmp has in a lower layer.
         """
         stack = [stacks.read_layer(self._layout.layers / layer.key) for layer in plan.layers]
         layers = [layer.files for layer in stack]
@@ -245,7 +251,7 @@ class JobRunner:
     async def _build(self, target: Path, fill: Callable[[Path], None]) -> None:
         """Builds the folder `target` in the staging area and renames it into place, unless it exists.
 
-        `fill` runs in a thread, and gets the path of the staged folder's subfolder for files.
+        `fill` runs in a thread and writes the content. Its argument is the path STAGED_FOLDER/FILES_FOLDER.
         """
         async with self._build_locks[target]:
             if target.exists():
@@ -313,7 +319,8 @@ async def _resolve(registry: RegistryClient, source: PullSource) -> PullPlan:
     platform = platform_of(os.uname().machine)
     try:
         async with asyncio.timeout(_RESOLVE_TIMEOUT_S):
-            # `own_target` is this node's platform, Python version and C library.
+            # An image may have several variants. The last two arguments select the one for this node.
+            # `own_target` returns the node's platform, Python version and C library.
             digest, manifest = await registry.resolve(
                 source.repository, source.reference.version, platform, own_target()
             )

@@ -2,8 +2,8 @@
 
 `zone.py` builds its records from them. The source is the catalog, the node's copy of all Services and
 EndpointSlices, in which a Service's key is (namespace, name). An endpoint's *host name* is the first label in
-HOST.SERVICE.NAMESPACE.svc.DOMAIN: its `hostname`, or else its address with dashes. Addresses are packed into
-4 or 16 bytes. The module does no I/O.
+HOST.SERVICE.NAMESPACE.svc.DOMAIN: its `hostname`, or else its address in the form `10-0-0-1`. Addresses are
+packed into 4 or 16 bytes. The module does no I/O.
 """
 
 from collections.abc import Iterable
@@ -26,7 +26,7 @@ class ServiceHost(NamedTuple):
 def pack_addresses(addresses: Iterable[str]) -> list[bytes]:
     """Returns the IP addresses among these strings as bytes.
 
-    Other strings are skipped: a cluster IP may be "None", and an endpoint may be a host name.
+    Other strings are skipped, such as the cluster IP "None", or a name in an EndpointSlice of the type FQDN.
     """
     packed = []
     for address in addresses:
@@ -66,8 +66,9 @@ class HostIndex:
         if key not in self._hosts:
             hosts = self._read_slices(key, with_unready=False)
             if not hosts and self._catalog.offline:
-                # The catalog was loaded from this node's disk, and the control plane has not sent the current
-                # EndpointSlices yet. So endpoints that were saved as unready may be ready by now.
+                # `offline` means that the catalog was restored from this node's disk, and the control plane
+                # has not sent the current EndpointSlices yet. Endpoints that were saved as unready may be
+                # ready by now, so answer with those rather than with none.
                 hosts = self._read_slices(key, with_unready=True)
             self._hosts[key] = hosts
         return self._hosts[key]

@@ -1,12 +1,13 @@
 """Computes which ports a pod's NetworkPolicies allow to each class of remote addresses, in one direction.
 
-A *peer* is a set of addresses that a rule names: a group of pods, or the *ranges* of its ipBlocks. A *class*
-is the set of peers that an address belongs to, and has a number (`classes.py`). `Ports` is a set of (protocol
-number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
+A *peer* is a set of addresses that a rule names: the pods that a selector matches, or all of the rule's
+ipBlocks. A *class* is the set of peers that an address belongs to, and has a number. `Ports` is a set of
+(protocol number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
 
 A peer is usually identified by a string. The exception is an egress rule with a named port, such as `http`,
-which may be 80 in one destination pod and 8080 in another. The destination pods form a *target group*, with
-one peer for each port number, which is identified by (the group's id, protocol, port number).
+which may be 80 in one destination pod and 8080 in another. The rule then has only an id for all these pods,
+which are its *target group*. Those with port 80 are the peer (id, "TCP", 80), and the others are the peer
+(id, "TCP", 8080).
 
 Pods with the same policies and named ports share a *profile*. Its result is a *row*, which has the allowed
 ports for each class. `model.py` writes it into the node's nftables table. This module does no I/O.
@@ -25,8 +26,8 @@ CLASSES_MAX: Final = 20_000
 ELEMENTS_MAX: Final = 200_000
 # Limits the CPU time of one `update`. A step is to look up one set of ports, or to merge one port range.
 _STEPS_MAX: Final = 4_000_000
-# A port range counts as this many elements, because the kernel's work grows with the square of the number of
-# ranges.
+# A port range counts as this many elements, because the time that the kernel needs to install ranges grows
+# with the square of their number.
 _RANGE_WEIGHT: Final = 40
 # A value of `AccessProfile.refusal`. "They" are the pod's NetworkPolicies.
 _TOO_MANY: Final = "they combine too many different peers with different ports"
@@ -44,8 +45,11 @@ class AccessProfile:
     """The traffic in one direction that is allowed to all pods with the same policies and named ports.
 
     `pod` has the policies that select these pods, and the numbers of the pods' named container ports.
-    `refused_ranges` are the ipBlocks that the node does not install, because the ipBlocks of all its policies
-    overlap too often (OVERLAPS_MAX). If a rule names such ipBlocks, the profile allows no traffic at all.
+    `direction` is "ingress" or "egress".
+
+    `refused_ranges` are the ipBlock peers that were left out of all classes, because the number of overlaps
+    between the ipBlocks on this node would exceed OVERLAPS_MAX. If a rule names such a peer, the profile
+    allows no traffic at all.
     """
 
     def __init__(self, pod: PodPolicies, direction: str, refused_ranges: Collection[str]) -> None:
@@ -77,7 +81,7 @@ class AccessProfile:
                     for peer in rule.peers:
                         self._by_peer.setdefault(peer, set()).add(ports)
                 self._targets.update(rule.targets)
-                # `rule.ranges` is the one peer that stands for all of the rule's ipBlocks.
+                # `rule.ranges` is the string that identifies the rule's ipBlocks as a peer.
                 if rule.ranges in refused_ranges:
                     self.refusal = f"the ipBlocks of the node's policies overlap over {OVERLAPS_MAX:,} times"
 

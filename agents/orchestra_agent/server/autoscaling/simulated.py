@@ -1,7 +1,7 @@
 """Computes the CPU and memory usage of simulated containers, from a load that a test or a benchmark sets.
 
-The package `orchestra_agent.simulation` has agents that only pretend to run containers. They use this module
-in place of `sampler.py`, which measures real containers, to feed HorizontalPodAutoscalers.
+The package `orchestra_agent.simulation` has node agents that only pretend to run containers. They use this
+module in place of `sampler.py`, which measures real containers, to feed HorizontalPodAutoscalers.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -23,7 +23,7 @@ def idle(pod: core.Pod, container: str) -> tuple[int, int]:
 
 
 class SimulatedSampler:
-    """Adds up containers' CPU time from their load. It implements `reporter.LoadSampler`.
+    """Adds up containers' CPU time from their load.
 
     `running` returns the running containers of the pod with a given uid.
     """
@@ -49,11 +49,13 @@ class SimulatedSampler:
         self._at_ns = self._clock.monotonic_ns()
         found: dict[str, dict[str, ContainerSample]] = {}
         for uid in uids:
-            for pod, name, run, started_ns in self._running(uid):
+            for pod, name, start_number, started_ns in self._running(uid):
                 millis, memory = self._load(pod, name)
                 last = self._last.get(uid, {}).get(name)
                 cpu_ns = last.cpu_ns + (self._at_ns - then_ns) * millis // 1000 if last else 0
                 age_ns = self._clock.wall_ns() - started_ns
-                found.setdefault(uid, {})[name] = ContainerSample(run, age_ns, cpu_ns, memory)
+                found.setdefault(uid, {})[name] = ContainerSample(
+                    run=start_number, age_ns=age_ns, cpu_ns=cpu_ns, memory_bytes=memory
+                )
         self._last = found
         return found

@@ -1,8 +1,8 @@
 """Serves `nodes/NAME/proxy/logs/`: the files and directories in the node's log folder.
 
 `dispatcher.py` calls `send_node_log` for each such request. Pods may write to that folder, for example log
-shippers that mount it. So a symbolic link is followed only if it leads to a place in the folder, like the
-links in its subfolder `containers/`, which lead to the log files in `pods/`. The kubelet follows every link.
+shippers that mount it. So, unlike the kubelet, this module follows a symbolic link only if it leads to a
+place in the folder. For example, the links in its subfolder `containers/` lead to the log files in `pods/`.
 
 A `StreamCall` is the streaming gRPC call that carries the response. Its `send` sends one message with the
 given fields. PIECE_BYTES is the most data in one message.
@@ -28,8 +28,9 @@ ENTRIES_MAX: Final = 50_000
 async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> None:
     """Sends the file or the directory listing at `path` in the log folder.
 
-    `folder` is None on a node without a log folder, which then appears as empty. The first message to the
-    client has `opened` set, and its `entry` is the type of what is at the path. The content follows.
+    `folder` is None on a node without a log folder, which then appears as empty. The first message has
+    `opened=True` and no content. Its `entry` is FILE, DIRECTORY, MISSING or FORBIDDEN. Any content follows in
+    messages with `data`.
 
     Raises: OrchestraError if reading fails.
     """
@@ -73,7 +74,8 @@ def open_inside(folder: Path, path: bytes) -> int:
         own_name = f"/proc/self/fd/{handle}".encode()
         status = os.fstat(handle)
         resolved = os.readlink(own_name)
-        # A link through /proc/PID/root can lead to a file of the same name in another mount namespace.
+        # Comparing paths is not enough. A link to /proc/PID/root/var/log/x opens a file in the mount
+        # namespace of that process, yet `resolved` is /var/log/x. So also check that it is the same inode.
         is_inside = os.path.commonpath([top, os.path.join(b"/", resolved)]) == top and os.path.samestat(
             status, os.lstat(resolved)
         )

@@ -1,8 +1,8 @@
 """Manages the folders in a provisioned PersistentVolume's directory on one node, the volume's *home*.
 
-`verbs.py` uses it for the commands with which the control plane (the master) moves, replicates, snapshots and
-restores a volume. The node's agent runs each command in a child process, the copier. A *task* is one move or
-restore, whose commands the master may send again after a failure.
+Orchestra can move, replicate, snapshot and restore a node-local volume. A control plane server (the master)
+sends the commands for that to the node agent, which runs each in a child process, the copier (`verbs.py`).
+A move or a restore takes several commands, which share a *task* id, and may be sent again after a failure.
 
 The home contains the entries below. Folders change roles only by renames, each followed by an fsync, so after
 a power cut each folder except `draft` and `trash` is complete or absent. The hashes of each 64 KiB block of a
@@ -12,7 +12,7 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     copy            the last complete copy that was received from another node
     snapshots/NAME  a snapshot
     restored        a copy of a snapshot that is about to become `data`
-    draft           the copy being received; afterwards the previous `copy`, as the base for the next transfer
+    draft           the folder being received; an outdated `copy` is reused as the next draft, to skip blocks
     next-copy       a complete draft that is about to become `copy`
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
@@ -45,8 +45,8 @@ _LOCK_TIMEOUT_S: Final = 10.0
 class VolumeHome:
     """The directory of one volume, with the renames that move its folders from one role to the next.
 
-    Use it inside `locked`. Its methods raise OrchestraError and OSError. `thresholds` are the node's eviction
-    thresholds as [bytes, inodes], or empty for the defaults.
+    Use it inside `locked`. Its methods raise OrchestraError and OSError. `thresholds` has two numbers: the
+    free bytes and the free inodes below which the node evicts pods. If it is empty, defaults apply.
     """
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
@@ -58,10 +58,9 @@ class VolumeHome:
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
-        """Locks the directory for a `with` block.
+        """Locks the directory for a `with` block. It waits if an earlier copier process is still exiting.
 
-        It first waits for an earlier copier process that is still exiting, and completes its interrupted
-        renames.
+        If that process has left a `next-copy`, this first renames it to `copy`.
         """
         with opened(self._path, os.O_RDONLY | os.O_DIRECTORY) as fd:
             deadline = time.monotonic() + _LOCK_TIMEOUT_S
@@ -127,17 +126,18 @@ class VolumeHome:
     def install(self, task: str, source: str, old_data_name: str) -> bool:
         """Makes the folder `source` the volume's data. A repeat with the same `task` id changes nothing.
 
-        Returns whether there was data before, which is then in the folder `old_data_name`.
+        Any previous data folder is renamed to `old_data_name`. Returns whether there was one.
         """
         task_file = self._path / "installed"
-        copy = self.folder(source)
-        if copy.exists() or not task_file.exists() or task_file.read_text() != task:
+        source_folder = self.folder(source)
+        is_done = not source_folder.exists() and task_file.exists() and task_file.read_text() == task
+        if not is_done:
             self.existing(source)
             with opened(task_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_SYNC) as fd:
                 os.write(fd, task.encode())
             sync_directory(self._path)
             self.retire(old_data_name)
-            self._rename(copy, self.folder(DATA_FOLDER))
+            self._rename(source_folder, self.folder(DATA_FOLDER))
         return self.folder(old_data_name).exists()
 
     def retire(self, name: str) -> bool:

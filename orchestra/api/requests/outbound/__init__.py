@@ -2,8 +2,8 @@
 
 A master is a control plane server, and an agent is a node's daemon. `resolver.py` resolves a Service to its
 endpoints, and `dialer.py` connects to one, directly or through an agent. `tls.py` and `http_connection.py`
-speak TLS and HTTP/1.1, and `pools.py` reuses the connections. These modules are imported for the first
-request, because many clusters have no such servers.
+speak TLS and HTTP/1.1, and `pools.py` reuses the connections. These modules are not imported until the first
+request is sent, because many clusters have no webhooks or aggregated servers.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 
 class Outbound:
-    """Sends a master's requests to webhooks and aggregated servers. It implements `ExtensionTransport`.
+    """Sends a master's requests to webhooks and aggregated servers, which are both "extension servers".
 
-    pod_streams: opens tunnels to pods through the nodes' agents. They pass through the leader (the master
-        that runs the controllers).
+    pod_streams: opens tunnels to pods through the nodes' agents. Each tunnel also passes through the leader,
+        the one master that runs the controllers.
     leader_changed: returns when another master becomes the leader, which ends those tunnels.
     """
 
@@ -34,18 +34,17 @@ class Outbound:
         pod_streams: PodStreams,
         leader_changed: Callable[[], Awaitable[None]] | None,
     ) -> None:
-        # The first arguments of `ConnectionPools`.
-        self._parts = objects, pod_streams, leader_changed
+        self._pool_arguments = objects, pod_streams, leader_changed
         self._pools: ConnectionPools | None = None
         # Returns the client certificate for aggregated servers (Kubernetes' front-proxy certificate), or None
-        # if there is none. The master's startup code replaces this default.
+        # if there is none. `master/run.py` assigns the real function to this attribute at startup.
         self.front_proxy: Callable[[], Tls | None] = lambda: None
 
     async def pools(self) -> "ConnectionPools":
         """Returns the connection pools, and creates them at the first call."""
         if self._pools is None:
             module = await import_in_thread("orchestra.api.requests.outbound.pools")
-            self._pools = self._pools or module.ConnectionPools(*self._parts, self.front_proxy)
+            self._pools = self._pools or module.ConnectionPools(*self._pool_arguments, self.front_proxy)
         return self._pools
 
     async def send(

@@ -1,11 +1,11 @@
 """Measures all pods of a HorizontalPodAutoscaler over the same time window, when the usage of one pod jumps.
 
 A pod's *load* is its CPU and memory usage, and a *window* is the time over which the CPU usage is averaged.
-An agent (the node daemon) reports on its own initiative a pod whose load has *risen* sharply, or that is
-*fresh* (measured for the first time). But if requests have shifted from pod A to pod B, then B's new value
-and A's old value both include them, and the autoscaler would add needless pods. So such a report triggers a
-*resample*, which queries all pods of the autoscaler, and stores the answers together. `loads.LoadFeed` passes
-every report through this module. A *key* identifies an autoscaler.
+A node agent reports on its own initiative a pod whose load has *risen* sharply, or that is *fresh* (measured
+for the first time). But suppose that all traffic has moved from pod A to pod B. Then B's new value plus A's
+outdated one is twice the real load, and the autoscaler would add needless pods. So such a report triggers a
+*resample*, which queries all pods of the autoscaler, and stores the answers together. Every report of an
+agent passes through this module. A *key* identifies an autoscaler.
 """
 
 import asyncio
@@ -23,9 +23,10 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # How long a resample waits for answers. The pods of a slower node keep their older values until it answers.
 ANSWER_SECONDS: Final = 0.5
-# The window in an agent's answer ends at its last measurement, which may be this old. So the window could
-# begin this much earlier than that of the triggering report, and include load that has since moved. To
-# prevent that, all nodes except the triggering ones are asked for a window that is shorter by this time.
+# The maximum age of an agent's latest measurement, at which the window of its answer ends. The nodes that did
+# not trigger a resample are asked for a window that is shorter by this time. For example, if the triggering
+# report covers the last 2 s, they are asked for 1.5 s. Even if that window ended 0.5 s ago, it then begins no
+# earlier than the report's, and so does not include traffic from before the move.
 SAMPLE_MS: Final = 500
 # The pause after a resample: a fixed part, and a part for each pod. Without it, a rollout of many pods would
 # cause resamples all the time.
@@ -91,7 +92,7 @@ class LoadResampler:
             for pod in report.pods:
                 if pod.uid not in triggers:
                     continue
-                # The followers of a pod are the autoscalers that measure it.
+                # `followers` returns the keys of the autoscalers that use this pod's load.
                 for key in self._loads.followers(node, pod.uid):
                     risen_on_node = self._request_resample(key, pod.window_ms).risen.setdefault(node, [])
                     if pod.uid in risen:
@@ -122,7 +123,7 @@ class LoadResampler:
         asked: dict[str, AgentSession] = {}
         for node in pods:
             session = self._sessions.get(node)
-            # `follows_loads` means that the agent supports the messages about loads.
+            # `follows_loads` is false for an agent that does not support the messages about loads.
             if session is not None and session.follows_loads:
                 asked[node] = session
         for node, session in asked.items():
@@ -139,7 +140,7 @@ class LoadResampler:
         for node, answer in resample.answers.items():
             # An answer is dropped if its agent has disconnected or reconnected since the query.
             if self._sessions.get(node) is asked[node]:
-                # `PodLoads` notifies the autoscalers of the pods that a report lists as risen. It never saw
-                # the triggering report's list, because `record_report` removed it, so restore it here.
+                # `PodLoads` wakes an autoscaler at once if a report lists one of its pods in `risen`. The
+                # triggering report was passed on without that list, so pass the list on now.
                 answer.risen[:] = request.risen.get(node, ())
                 self._loads.record_report(node, answer)

@@ -3,9 +3,9 @@
 It creates a pod's claims from the volumeClaimTemplates, and gives each claim the owner references that the
 persistentVolumeClaimRetentionPolicy asks for. The decisions are made in `plans/stateful_set_claims.py`.
 
-A claim (a `VolumeClaim`) is named TEMPLATE-STATEFULSET-ORDINAL. Its *stem* is its namespace and its name
-without the ordinal. `claim_name(template, "db-2")` returns `TEMPLATE-db-2`, and `split_ordinal("db-2")`
-returns `db` and 2.
+A claim (a `VolumeClaim`) is named TEMPLATE-STATEFULSET-ORDINAL. For the template `data` and the pod `db-2`,
+`claim_name` returns `data-db-2`, which `split_ordinal` splits into `data-db` and 2. A claim's *stem* is its
+namespace and its name without the ordinal, such as `default/data-db`.
 """
 
 from collections.abc import Collection, Iterable
@@ -74,7 +74,8 @@ class StatefulSetClaims:
     def blocking_claim(self, owner: apps.StatefulSet, pod_name: str) -> str:
         """Returns the name of an old claim that must be deleted before the pod is created, or "" if none.
 
-        Such a claim is being deleted, or is owned by an earlier pod or StatefulSet of the same name.
+        Such a claim is being deleted, or is about to be garbage-collected because its owner was an earlier
+        pod or StatefulSet of the same name.
         """
         for template in owner.spec.volumeClaimTemplates:
             claim = self._claims.get(owner.metadata.namespace, claim_name(template, pod_name))
@@ -118,15 +119,16 @@ class StatefulSetClaims:
     ) -> None:
         """Updates the claims' owner references according to the retention policy.
 
-        `actions` are the planned changes to the pods. Call this before performing them, because a pod must
-        own its claims before it is deleted if they are to be deleted with it.
+        `actions` are the planned changes to the pods. Call this before performing them: with whenScaled set
+        to Delete, a pod must own its claims before it is deleted, so that they are garbage-collected.
 
-        `waiting` has the ordinals of the pods whose turn has not come: with the policy OrderedReady, they
-        wait for an unavailable pod. Their claims get no new owner that would have them deleted sooner.
+        `waiting` has the ordinals of the pods that the controller does not handle yet, because the policy is
+        OrderedReady and another pod is unavailable. Such a pod does not become the owner of its claims yet,
+        so that they survive if it is evicted meanwhile. Its claims without an owner stay without one.
 
         Raises: Conflict when a claim has changed.
         """
-        # `owned` has the pods that the StatefulSet controls after the planned adoptions and releases.
+        # `owned` has the StatefulSet's pods, including orphans that it is about to adopt.
         pods = {split_ordinal(pod.metadata.name)[1]: pod for pod in actions.ownership.owned}
         for claim in [each for stem in _stems_of_set(owner) for each in self._claims.by_index(_STEM, stem)]:
             ordinal = split_ordinal(claim.metadata.name)[1]

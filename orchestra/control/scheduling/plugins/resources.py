@@ -1,9 +1,9 @@
 """The scheduler's plugins for resource requests: the filter NodeResourcesFit, and the score LeastAllocated.
 
-A "shape" (PodShape) has the fields of a pod that affect scheduling. A set of nodes is a bitmask. A score
-plugin returns a `NodesByValue`, which maps each score to the set of nodes that get it. Nodes that it leaves
-out score 0. The plugin's input, `Candidates`, has the incoming pod's `shape`, and the scheduler's `view` of
-all nodes and their pods.
+A "shape" (PodShape) has the fields of a pod that affect scheduling. A set of nodes is an integer with one bit
+for each node. A score plugin returns a `NodesByValue`, which maps each score to the set of nodes that get it.
+Nodes that it leaves out score 0. The plugin's input, `Candidates`, has the incoming pod's `shape`, and the
+scheduler's `view` of all nodes and their pods.
 """
 
 from orchestra.control.scheduling.model.node_sets import NodesByValue
@@ -27,8 +27,8 @@ class NodeResourcesFit:
 class FreeShare:
     """Prefers the node with the largest free share of cpu and memory.
 
-    The sum of this score and ShareTaken is Kubernetes' LeastAllocated. The score is split so that this part,
-    which changes with every placed pod, does not depend on the incoming pod and can be kept precomputed.
+    The sum of this score and ShareTaken is Kubernetes' LeastAllocated. This part does not depend on the
+    incoming pod, so the view can store it for each node, and update it when the node's pods change.
     """
 
     name = "LeastAllocated"
@@ -44,9 +44,9 @@ class ShareTaken:
     name = "LeastAllocated"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Scores minus the mean of the percentages of the node's cpu and memory that the pod requests."""
-        # Maps each result of `_rounded_size` to the set of its nodes. The map is cached under the key "size".
-        sizes = candidates.view.node_index.partition("size", _rounded_size)
+        """Returns negative scores: a pod that takes 10 % of a node's cpu and 30 % of its memory gets -20."""
+        # The nodes, grouped by their result of `_rounded_size`. `key` only names the cache for this grouping.
+        sizes = candidates.view.node_index.partition(key="size", class_of=_rounded_size)
         if len(sizes) <= 1:
             return {}
         # The pod's requests. For scoring, a missing request counts as 100m of cpu or 200Mi of memory.

@@ -5,8 +5,8 @@ Orchestra's own format (`files.py`) and of Ansible's (`ansible.py`) share these 
 `what` names the value in error messages.
 
 A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
-children of a mapping, its `items` are those of a list, and its `text` is an unquoted scalar as it was
-written. The parser raises `Unreadable` for a syntax error.
+children of a mapping, and its `items` are those of a list. For an unquoted scalar, `text` is the source text,
+such as "1.10" where `value` is 1.1. Otherwise it is "". The parser raises `Unreadable` for a syntax error.
 """
 
 import shlex
@@ -48,15 +48,15 @@ def read_text(path: Path) -> str:
     with path.open("rb") as file:
         data = file.read(_BYTES_MAX + 1)
     if len(data) > _BYTES_MAX:
-        raise InventoryError(0, f"an inventory has at most {_BYTES_MAX >> 20} MiB")
+        raise InventoryError(line=0, message=f"an inventory has at most {_BYTES_MAX >> 20} MiB")
     return decode_text(data)
 
 
 def read_tree(text: str) -> TreeNode:
     """Parses a YAML or JSON text that holds one document, and returns its root."""
     root = TreeNode(line=1, value=None)
-    # The parser rejects Ansible's YAML tags, so they are removed. Most are on Ansible variables that
-    # Orchestra does not read.
+    # The parser rejects Ansible's YAML tags !vault and !unsafe, so they are removed. A value that was
+    # encrypted with Ansible Vault is not decrypted.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
     # The budget limits the document's size, also after its YAML aliases are expanded.
     for document in read_documents(text.encode(), Budget()):
@@ -111,10 +111,12 @@ def split_words(text: str, line: int, *, comments: bool = False) -> list[str]:
 def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost:
     """Returns the host with one key of Orchestra's own format applied.
 
-    Flags, labels and ssh options are added to the ones that the host already has. `host.master` and
-    `host.agent` are the flags of the host's control plane process and of its node agent, and `roles` says
-    which of the two it runs. `target` is the name or address that ssh connects to, and `address` is the one
-    at which the other hosts reach it.
+    Flags, labels and ssh options are added to the ones that the host already has. These keys need a remark:
+
+    - `roles`: whether the host runs a control plane server ("master"), a node agent ("agent"), or both.
+    - `master` and `agent`: the command-line flags of those two processes, by name.
+    - `target`: the name or address that ssh connects to.
+    - `address`: the one at which the other hosts reach this host. It has the same syntax as `target`.
     """
     match key:
         case "user":

@@ -1,13 +1,13 @@
 """Transfers Raft's leadership when the leader's disk has stalled, or another member has a much lower latency.
 
-A member is one server of the Raft cluster. Its "quorum latency" is the round-trip time to the nearest peers
-that form a majority with it. While that member leads, every write and every linearizable read takes at least
-that long. The leader measures its quorum latency with probes, which the peers answer with echoes. If it is
-high, the other members measure theirs too, and the leader transfers its leadership to a member whose quorum
-latency is much lower.
+A member is one server of the Raft cluster. Its "quorum latency" is the time in which enough peers answer it
+to form a majority with it: among five members, the round trip to its second-fastest peer. While that member
+leads, every write and every linearizable read takes at least that long. The leader measures its quorum
+latency with probes, which the peers answer with echoes. If it is high, the other members measure theirs too,
+and the leader transfers its leadership to a member whose quorum latency is much lower.
 
-In both messages, `frm` is the sender's member id, `latency_us` is the sender's quorum latency, and `sent_us`
-is when the probe was sent. NO_NODE is 0, which is no member's id.
+In a probe and in an echo, `frm` is the sender's member id, `latency_us` is the sender's quorum latency, and
+`sent_us` is when the probe was sent. NO_NODE is 0, which is no member's id.
 
 `LeaderPlacement` decides without I/O. `LeaderTransferrer` carries out its decisions. The Raft loop
 (`driver.py`) calls it for each of these messages, and at each "tick" of Raft's periodic timer.
@@ -31,7 +31,8 @@ from orchestra.store.replication.raft_loop.log_writer import LogWriter
 PROBE_SECONDS: Final = 1.0
 # How many round trips are kept for each peer. The shortest counts, because load can delay any single probe.
 SAMPLES: Final = 5
-# A leader with a quorum latency below this keeps its leadership, since a disk sync can take just as long.
+# A leader with a quorum latency below this keeps its leadership. A transfer would gain little, because each
+# write also waits for an fsync, which can take just as long.
 HIGH_LATENCY_SECONDS: Final = 0.05
 # A member whose tick is this late is overloaded. For the next PROBE_SECONDS, it ignores long round trips,
 # which may be caused by that load and not by the network.
@@ -97,7 +98,10 @@ class LeaderPlacement:
             peer: report for peer, report in self._peer_latencies.items() if peer in peers
         }
         latency_us = _microseconds(self.quorum_latency(voters))
-        return [LatencyProbe(self._own_id, peer, _microseconds(now), latency_us) for peer in peers]
+        return [
+            LatencyProbe(frm=self._own_id, to=peer, sent_us=_microseconds(now), latency_us=latency_us)
+            for peer in peers
+        ]
 
     def handle_probe(self, probe: LatencyProbe, now: float, voters: Collection[int]) -> LatencyEcho:
         """Answers a peer's probe. If that peer's latency is high, this member starts to measure its own."""
@@ -106,9 +110,9 @@ class LeaderPlacement:
         return LatencyEcho(self._own_id, probe.frm, probe.sent_us, _microseconds(self.quorum_latency(voters)))
 
     def record_tick(self, now: float, late_seconds: float) -> None:
-        """Records how late a tick was.
+        """Marks this member as overloaded if a tick was late.
 
-        Overload is no reason for a transfer: the work that delays a leader would delay its successor too.
+        Delays from overload must not cause a transfer, because the load would move to the new leader.
         """
         if late_seconds > LATE_TICK_SECONDS:
             self._overloaded_until = now + PROBE_SECONDS
@@ -175,7 +179,8 @@ class LeaderTransferrer:
     def handle_probe(self, probe: LatencyProbe) -> None:
         """Answers a peer's probe. The echo also reports whether this member's disk is slow.
 
-        `slow_write_ms` is the duration of the slowest write of the last minute, or 0 if none took a second.
+        `slow_write_ms` is the duration of the slowest write of the last minute. It is 0 if all those writes
+        took less than a second.
         """
         now = self._time()
         echo = self._placement.handle_probe(probe, now, self._core.configuration.voters)
@@ -205,7 +210,8 @@ class LeaderTransferrer:
         if not leads:
             self._slow_disks.clear()
         elif self._writer.is_stalled:
-            # If the healthy followers are too few to elect a new leader, keep leading, so that reads work.
+            # The disk is full or hangs. Transfer only if the healthy followers are a majority of the cluster.
+            # Otherwise none of them could be elected, whereas this leader can still serve reads.
             if now >= self._retry_at and core.has_quorum_without_self:
                 self._retry_at = now + _RETRY_SECONDS
                 self._transfer(NO_NODE, "this member's disk is full, or hangs")

@@ -1,16 +1,19 @@
 """Compiles the routing rules of one host name into HAProxy map entries, backends and frontend rules.
 
-A host is one host name on a front (a listening port), with its rules in order of precedence; see
-`routes_v1.proto`. `plan.py` calls `plan_host`. This module does no I/O.
+The rules come from Ingresses and Gateway API routes. A "front" is a port on which HAProxy listens. A "host"
+is one host name on a front, with its rules in order of precedence. This module does no I/O.
 
-HAProxy routes by look-ups in one map, because a map can be changed without a reload. It searches the hosts
-level by level, from exact names to the shortest wildcard. At each level it looks up the string
-`HOST:FRONT.LEVEL/PATH?`, and the longest entry that is a prefix of that string wins. The literal `?` marks
-the end of the request's path, so that an entry can match an exact path. An entry's value, its target, is:
+HAProxy routes by look-ups in one map, because a map can be changed without a reload. Each host has a "level",
+a number for how specific its name is. HAProxy tries the levels in order, from exact names to the shortest
+wildcard. At each level it looks up the string `HOST:FRONT.LEVEL/PATH?`, such as `example.com:f12ab.0/shop?`
+for a request to example.com/shop. The longest entry that is a prefix of that string wins. The `?` marks the
+end of the request's path, so that an entry can match an exact path.
+
+An entry's value, its "target", is one of these. Words in capitals are placeholders, and the rest is literal.
 
     bHASH[:TEXT]      a backend, perhaps with the text of a fixed response; bHASH is the backend's `key`
-    /wHASH            a weighted choice: a further look-up, of /wHASH:RANDOM_NUMBER, finds the backend
-    /cCHAIN:HOSTHASH  a chain: the entry /cCHAIN:HOSTHASH:N. has the target of the chain's rule number N
+    /wHASH            a weighted choice: HAProxy appends `:` and a random number, and looks that up in the map
+    /cCHAIN:HOSTHASH  a chain: if its rule number N matches, HAProxy appends `:N.`, and looks that up
 
 CHAIN is the level and a hash of the chain's conditions. HOSTHASH is a hash of `HOST:FRONT.LEVEL`.
 
@@ -56,14 +59,14 @@ ALL_NAMES: Final = 1000
 DEFINITIONS: Final = -1
 # A weighted choice picks a random number from 10000 to 19999, so that all numbers have the same length.
 WEIGHT_RANGE: Final = 10_000
-# The longest path that is matched against patterns. Even with PCRE's limit on backtracking, a match's time
-# can grow with the square of a path's length. HAProxy aborts when one request blocks it for two seconds.
+# The longest path that is matched against patterns. The time of a match can grow with the square of the
+# path's length, and HAProxy's process aborts when one request blocks it for two seconds.
 _MATCHED_BYTES_MAX: Final = 4096
 # A valid host name, a wildcard, or the empty name.
 HOST_NAME_PATTERN: Final = re.compile(r"(\*\.)?[-a-z0-9_]{1,253}(\.[-a-z0-9_]{1,253}){0,126}|")
 
-# A part of a frontend: (its name from `front_id`, the level, the lines). A step without lines only requests
-# the map look-up for its level.
+# A part of a frontend's configuration: (the frontend's name from `front_id`, the level, the lines). If the
+# lines are "", the step only tells the caller that the frontend needs a map look-up at this level.
 Step = tuple[str, int, str]
 
 
@@ -123,15 +126,17 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
             plan.refused.setdefault(rule.source, str(why))
             rules.append(_error_rule(rule, rejected, plan))
     if any(each.is_widened for each in rules):
-        # A widened rule could take all requests from a valid rule of another Kubernetes namespace, as the
-        # invalid pattern `/(` would from the prefix `/`. `serving_order` moves it behind such rules.
+        # One namespace's mistake must not take over another's traffic. For example, the invalid pattern `/(`
+        # is widened to all paths, so no request would reach another Kubernetes namespace's later rule for
+        # `/`. `serving_order` moves a widened rule behind the rules that it would hide in this way.
         outlines = [
             _outline(original, compiled) for original, compiled in zip(host.rules, rules, strict=True)
         ]
         rules = [rules[index] for index in serving_order(outlines)]
     if host.ends_search:
-        # A Gateway has a listener for this name, so requests must not go on to less specific hosts.
-        rules.append(_Rule("/", False, {}, backends.NOT_FOUND.key))
+        # A Gateway has a listener for this host name. A request that matches none of its rules then gets 404,
+        # instead of being matched against the rules of a wildcard host.
+        rules.append(_Rule(key="/", is_conditional=False, acls={}, target=backends.NOT_FOUND.key))
 
     frontend = front_id(front.name)
     level = _level(host)
@@ -173,24 +178,25 @@ def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
     """Returns the target of each path key ("" for the chain), and the rules that the chain needs."""
     # For each path key, the index of its first rule, and of its first rule without conditions.
     first: dict[str, int] = {}
-    first_certain: dict[str, int] = {}
+    first_unconditional: dict[str, int] = {}
     for number, rule in enumerate(rules):
         first.setdefault(rule.key, number)
         if not rule.is_conditional:
-            first_certain.setdefault(rule.key, number)
+            first_unconditional.setdefault(rule.key, number)
     direct: dict[str, str] = {}
-    # For each path key, the index after which its rules are left out of the chain. No request reaches them
-    # there, because it stops at the first rule without conditions that matches its path.
-    reached: dict[str, int] = {}
+    # A request in the chain gets no further than the first rule without conditions that matches its path. For
+    # each path key, this has the highest such index among the chain's requests that the key matches. Later
+    # rules with that key could never apply, so they are left out of the chain.
+    last_needed: dict[str, int] = {}
     for key in first:
         covering = [each for each in _covering_keys(key) if each in first]
         best = rules[min(first[each] for each in covering)]
         direct[key] = "" if best.is_conditional else best.target
         if best.is_conditional:
-            last = min(first_certain.get(each, len(rules)) for each in covering)
+            last = min(first_unconditional.get(each, len(rules)) for each in covering)
             for each in covering:
-                reached[each] = max(reached.get(each, 0), last)
-    return direct, [rule for number, rule in enumerate(rules) if number <= reached.get(rule.key, -1)]
+                last_needed[each] = max(last_needed.get(each, 0), last)
+    return direct, [rule for number, rule in enumerate(rules) if number <= last_needed.get(rule.key, -1)]
 
 
 def _covering_keys(key: str) -> Iterator[str]:
@@ -212,7 +218,7 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
     Otherwise the requests would go to the next rule, which may lead to another application, or to the same
     application without the headers that protect it.
     """
-    tests = widened_tests(rule, lambda test: _acl(test)[1] in rejected)
+    tests = widened_tests(rule, is_rejected=lambda test: _acl(test)[1] in rejected)
     try:
         is_widened = tests != path_tests(rule.path) + other_tests(rule)
     except UnservableRule:
@@ -221,8 +227,10 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
     backend = backends.unservable_backend(rule)
     plan.snippets.update(acls.values())
     plan.backends[backend.key] = backend
-    # The path key "/" covers all paths, so no map entry of a later rule can bypass this rule.
-    return _Rule("/", bool(acls), acls, backend.key, rule.path.type == routes.Match.PATTERN, is_widened)
+    is_pattern = rule.path.type == routes.Match.PATTERN
+    # The rule's path is checked by its ACLs, and its path key is "/". So the rule is a candidate for every
+    # request, and the map cannot send a request straight to a later rule.
+    return _Rule("/", bool(acls), acls, backend.key, is_pattern, is_widened)
 
 
 def _outline(original: routes.Rule, compiled: _Rule) -> RuleOutline:

@@ -7,9 +7,12 @@ as a failure. A pod is *serving* while it is running and ready.
 
 `AutoscalerObserved` is the input: the autoscaler, its target's scale and pods, the measurements, and the time
 on the monotonic clock (`now_ns`) and on the wall clock (`wall_ns`). `AutoscalerReport` collects the new
-status and the warning events. `report.set(type, (reason, message), holds=...)` sets a condition, whose status
-is "True" if `holds` is true. A metric's *source* is the field that its type selects, such as a
-ResourceMetricSource.
+status and the warning events. `report.set(type, (reason, message), holds=True)` sets a condition with the
+status "True", and `holds=False` gives it the status "False". A metric's *source* is the field that its type
+selects, such as a ResourceMetricSource.
+
+Unlike in Kubernetes, a decision can follow the last within a second. So a measurement may be *brief*: it
+averages a pod's CPU usage over less than 10 s, and may show only a spike or a pause.
 """
 
 from dataclasses import replace
@@ -43,9 +46,9 @@ from orchestra.objects.selectors import parse_label_selector, selector_from
 from orchestra.pb import autoscaling_v2 as v2
 
 # How long a metric may be awaited. The first usable measurements arrive within this time after a pod has
-# started, or after the controllers have moved to another control plane server.
+# started, or after another control plane server has taken over the autoscaling controller.
 _AWAIT_MAX_NS: Final = 45 * NS_PER_SECOND
-# The time until the next decision while a metric is awaited, or while a scale-up is being limited.
+# The time until the next decision while a metric is awaited, or while spec.behavior holds back a scale-up.
 _URGENT_SECONDS: Final = 2
 _GOT_SCALE: Final = ("SucceededGetScale", "the HPA controller was able to get the target's current scale")
 _DISABLED: Final = "ScalingDisabled"
@@ -77,12 +80,12 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     if current == 0:
         message = "scaling is disabled since the replica count of the target is zero"
         if observed.is_asleep:
-            # Orchestra's scale-to-zero feature, not a user, has removed the replicas of this idle workload.
+            # Orchestra can scale an idle workload to zero by itself. The workload is then "asleep".
             message = "the target is asleep: a connection to its Service wakes it, and scaling then resumes"
         _report_inactive(report, (_DISABLED, message), [])
         return AutoscalerPlan(0, report, AutoscalerHistory())
-    # Removes the condition with this reason, which an earlier decision may have set.
-    report.drop(_DISABLED)
+    # Removes the condition that an earlier decision may have set while the target had no replicas.
+    report.drop(reason=_DISABLED)
     serving = (pod.metadata.uid for pod in observed.pods if pod.status.phase == "Running" and is_ready(pod))
     # The history records since when each pod has been serving.
     history = history.with_serving(serving, observed.now_ns)
@@ -115,7 +118,10 @@ def _report_inactive(
 def _selector_fault(
     observed: AutoscalerObserved,
 ) -> tuple[behavior.ReasonAndMessage, behavior.ReasonAndMessage] | None:
-    """Returns the texts of a condition and a warning if the selector is missing, invalid or ambiguous."""
+    """Checks the target's selector, and returns None unless it is missing, invalid or ambiguous.
+
+    Otherwise it returns a (reason, message) for the ScalingActive condition, and one for a warning event.
+    """
     text = observed.scale.status.selector
     try:
         # An empty selector matches everything.
@@ -177,16 +183,16 @@ def _plan_from_metrics(
         now_ns,
         current=current,
         wanted=wanted,
-        # A brief measurement averages a pod's CPU usage over less than 10 s, so it may show only a spike. The
-        # next two arguments keep spikes from causing one scale-up after another. `sustained` is the replicas
-        # that would be needed if the pods with brief measurements were idle.
+        # The highest proposal if each pod with a brief measurement is counted as using no CPU. Scale-ups are
+        # limited relative to this, so that repeated spikes do not each add replicas.
         sustained=max(each.sustained for each in proposals.values()),
-        # The highest proposal of the metrics that have no brief measurement.
+        # The highest proposal if each metric with any brief measurement is left out entirely.
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
-        # A lower limit for scaling down, which keeps replicas for the pods whose load may have been missed.
+        # A scale-down stops at this number. It allows one extra replica for each pod whose measurement is
+        # unreliable, for example because it is brief.
         floor=max(each.floor for each in proposals.values()),
-        # Whether the measurements may understate the load. `has_latecomers` means that some pods were left
-        # out, because they began to serve after the measurements of other pods had started.
+        # Whether the measurements may understate the load. `has_latecomers` means that the proposal ignores
+        # the usage of some new pods, which took over traffic while the older pods were being measured.
         may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
     # `able_to_scale` and `scaling_limited` are the reason and the message for those two conditions.

@@ -1,10 +1,11 @@
 """The status of a Deployment: its counts, and its conditions Available, Progressing and ReplicaFailure.
 
 `deployments.py`, which decides what the Deployment controller writes, calls these pure functions. A *draft*
-is a working copy of one of the Deployment's ReplicaSets: `original` is the ReplicaSet as it was observed, and
-`size` is its planned number of replicas. A draft named `new` is the one with the Deployment's current
-template, or None if there is none yet. `now_ns` is wall time, in nanoseconds since the Unix epoch.
-`time_from_ns` and `ns_of` convert such a time to and from a timestamp of the API.
+holds the planned changes to one of the Deployment's ReplicaSets: `original` is the ReplicaSet as it was
+observed, and `size` is its planned number of replicas. The parameter `new` is the draft with the Deployment's
+current template, or None if there is none yet. `wanted_replicas` returns spec.replicas, which defaults to 1.
+`now_ns` is wall time, in nanoseconds since the Unix epoch. `time_from_ns` and `ns_of` convert such a time to
+and from a timestamp of the API.
 
 Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_util.go.
 """
@@ -168,6 +169,7 @@ def report_progress(
     before = condition(status, PROGRESSING)
     finished_before = before is not None and before.reason == NEW_AVAILABLE
     if finished_before and status.replicas == status.updatedReplicas:
+        # No new rollout has begun, so a pod that becomes unavailable does not restart the deadline.
         return
     subject = f'ReplicaSet "{new.name}"' if new else f'Deployment "{deployment.metadata.name}"'
     if is_complete(deployment, status):
