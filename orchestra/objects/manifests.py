@@ -135,8 +135,8 @@ def load_documents(
     custom: a kind of an API group that is not built in is accepted. Its `obj` is a plain JSON value, which
     the API client takes as it is. Only its metadata is checked.
 
-    Limits: 16 MiB of text, 64 levels, 250,000 values in a document, 100,000 more through YAML aliases, and
-    200 problems.
+    Limits: 16 MiB of text, 64 levels of nesting, 250,000 values in a document, and 200 problems. Expanding
+    YAML aliases may add at most 100,000 values to the whole text.
     """
     loader = _Loader(source, by_name, strict, partial, custom)
     # What is left of the limits on values and on YAML aliases.
@@ -148,6 +148,7 @@ def load_documents(
             if not is_whole:
                 break
     except Unreadable as unreadable:
+        # The text cannot be parsed. Report that as a document that has this problem and no content.
         loader.add_document(unreadable_document(unreadable))
     return ManifestResult(
         tuple(loader.objects),
@@ -176,8 +177,8 @@ class _Loader:
         # Paths with syntax errors.
         invalid = set[TreePath]()
         for problem in document.problems:
-            # A duplicate key is only a warning. But a second `kind` shows that a `---` is missing, so that a
-            # whole object would be lost.
+            # A duplicate key is only a warning. But a duplicate `kind` suggests two objects without a `---`
+            # between them, of which the first would be lost.
             if problem.is_duplicate and not (self._strict and problem.path == ("kind",)):
                 if len(self.warnings) < PROBLEMS_MAX:
                     message = f"{problem.message}; the last value counts"
@@ -233,8 +234,8 @@ class _Loader:
         if not isinstance(members.value, list):
             self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        # The items may leave out apiVersion and kind, and then inherit the list's. `view_for` finds the API
-        # versions in which a kind is served but not stored, such as autoscaling/v1 for an autoscaler.
+        # The items may leave out apiVersion and kind, and then inherit the list's. `view_for` returns None
+        # unless the list has another API version than the kind's main one, such as autoscaling/v1 for v2.
         resource = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
         implied = {"apiVersion": resource.api_version, "kind": resource.kind} if resource else {}
         if is_custom_list:
@@ -266,8 +267,8 @@ class _Loader:
                         self._problem(root.line_at(path), render_path(path), unknown.message)
                     )
         if self._by_name:
-            # Problems in the metadata and at the top level still count: they may hide the namespace, and the
-            # name would then refer to another object.
+            # Problems in the metadata and at the top level still count. With a misspelt `namespace`, for
+            # example, the command would act on the object of that name in another namespace.
             problems = tuple(one for one in problems if len(one.path) < 2 or one.path[0] == "metadata")
         for problem in problems:
             path = (*item.path, *problem.path)
@@ -295,8 +296,8 @@ class _Loader:
             found = validate_create(_as_created(obj), compiles=False)
         else:
             found = _check_name(obj)
-        # A violation is `lenient` if Orchestra 0.4.0 still accepted such objects. For compatibility, the gRPC
-        # API that the commands use only warns about it, so it is only a warning here too.
+        # A `lenient` violation breaks a rule that an earlier release of Orchestra did not check. The commands
+        # can still store such an object, with a warning, so it is only a warning here too.
         violations = [each for each in found if not each.lenient]
         for violation in violations:
             path = (*item.path, *_parse_path(violation.path))
@@ -352,8 +353,8 @@ def _is_independent(root: TreeNode, path: TreePath, violation: Violation, undeco
 
     For a misspelt `comand`, this avoids a second error that `command` is missing.
     """
-    # A field may seem to be missing only because it failed to decode. So may the target of a reference, such
-    # as the volume that a volumeMount names, which is reported as FieldValueNotFound.
+    # An error that something is missing may be due to a field that failed to decode. That applies to a field
+    # (`root.at` finds none), and to FieldValueNotFound, as for a volumeMount whose volume is not found.
     if violation.reason == "FieldValueNotFound" or root.at(path) is None:
         return False
     return not any(path[: len(bad)] == bad or bad[: len(path)] == path for bad in undecoded)
@@ -388,7 +389,7 @@ def with_quoting_hint(message: str, node: TreeNode | None) -> str:
 def _parse_path(path: str) -> TreePath:
     """Parses a violation's path, such as `spec.containers[0].limits[cpu]`.
 
-    A `MapKey` is a string that is printed in brackets again, and not after a dot.
+    A map key such as `cpu` becomes a `MapKey`, a subclass of str that `render_path` prints as `[cpu]`.
     """
     steps: list[str | int] = []
     for found in _STEP.finditer(path):

@@ -16,7 +16,8 @@ _OOM_SCORE = "-999"
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
-# Their values. The agent's I/O buffers are smaller than both, so malloc reuses them without system calls.
+# Their values. They exceed the size of the agent's I/O buffers, so malloc keeps a freed buffer for reuse
+# instead of returning it to the kernel.
 _MMAP_BYTES = 1 << 20
 _TRIM_BYTES = 4 << 20
 # The delay between activity and the release of memory. It doubles after each release, because a release costs
@@ -27,6 +28,7 @@ _WAIT_MAX_S = 600.0
 
 def limit_arenas() -> None:
     """Makes glibc use one malloc arena for all threads, and reuse large buffers."""
+    # This sets the number of arenas.
     share_one_heap()
     libc = ctypes.CDLL(None)
     if hasattr(libc, "mallopt"):

@@ -2,7 +2,8 @@
 
 That may be to create a DNS record, or to trust the cluster's root certificate. The command creates an Ingress
 for a host name, and `expose_host.py` calls this module after it has stored the Ingress. A certificate's
-issuer is either an ACME authority such as Let's Encrypt, or the cluster's own CA.
+issuer is either an ACME authority such as Let's Encrypt (`https.ACME`), or the cluster's own CA
+(`https.CLUSTER`).
 
 A "route" is one host and path of the Ingress, and its `RouteCheck` is the result of requesting it: the
 Ingress's addresses, and in `why_not` the reason why no answer came, or "". Among the reasons are NO_ANSWER
@@ -66,8 +67,8 @@ def advice_lines(
     issuer = issuer_of(ingress, route.host)
     # `is_loopback` expects HOST:PORT, so a dummy port is added.
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
-    # If an annotation of the Ingress reports a problem with issuing the certificate, the route still works
-    # over plain HTTP, so that URL is shown. `port_of` reads the HTTP or HTTPS port from the Ingress's status.
+    # `failed_certificate` returns the failure to issue the host's certificate, if there was one. The HTTP URL
+    # is then shown instead of the HTTPS one. `port_of` reads that scheme's port from the Ingress's status.
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
     yield f"{metadata.name} {'will answer' if outcome.why_not and not has_failed else 'answers'} at  {url}"
@@ -89,7 +90,8 @@ def advice_lines(
     if outcome.why_not == NO_CERTIFICATE:
         yield f"  `orchestra certificate list -n {metadata.namespace}` shows the state of its certificate."
     elif outcome.why_not == NO_ANSWER:
-        # "proxy" names the source of the traffic: the nodes' HTTP proxy for Ingresses.
+        # The arguments of `can-reach` are a source, a destination and a port. The source `proxy` is the HTTP
+        # proxy on the nodes that serves Ingresses.
         command = f"orchestra can-reach -n {metadata.namespace} proxy svc/{route.service} {port}"
         yield f"  `{command}` shows whether a network policy blocks it."
 
@@ -115,7 +117,7 @@ async def wait_and_advise(
     client = session.client
     metadata = ingress.metadata
     timeout_seconds = session.options.timeout
-    # With -o, standard output is reserved for the objects, so the advice goes to standard error.
+    # With -o, standard output is reserved for the objects. `session.hint` prints to standard error.
     print_advice = session.hint if session.options.output else session.print_line
     now = asyncio.get_running_loop().time
     deadline = now() + timeout_seconds
@@ -134,8 +136,8 @@ async def wait_and_advise(
 
     outcomes = await asyncio.gather(*map(probe, routes))
     if unserved_reason := next((each.why_not for each in outcomes if not each.addresses), ""):
-        # The reason is the text of the Ingress's Warning Events, or NO_CONTROLLER if it has none. The latter
-        # is no error: a third-party controller may need longer, or may never publish an address.
+        # The Ingress has no address. The reason is the message of its Warning Events, or NO_CONTROLLER if it
+        # has none. NO_CONTROLLER is no error: a third-party controller may be slow, or publish no address.
         if unserved_reason != NO_CONTROLLER:
             session.warn(
                 f"error: the ingress {metadata.name} is stored, but is not served: {unserved_reason}"

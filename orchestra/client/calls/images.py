@@ -38,7 +38,7 @@ class ImageCalls:
         return list(answer.images)
 
     async def remove_image(self, node: str, image: str, *, timeout: float | None = None) -> None:
-        """Removes one name of an image. With its last name the image is deleted, unless a pod uses it."""
+        """Removes a name (tag) of an image. An image with no name left is deleted, unless a pod uses it."""
         await self._connection.unary(
             lambda endpoint: _images(endpoint).Remove,
             pb.RemoveRequest(node=node, image=image),
@@ -76,7 +76,7 @@ class ImageCalls:
         while True:
             endpoint = await self._connection.endpoint(attempts)
             call = _images(endpoint).Pull(request, timeout=attempts.seconds_left())
-            # The endpoint counts its calls in flight, so that after `fail_over` it stays open until they end.
+            # While this call is counted as in flight, the endpoint's channel is not closed.
             endpoint.call_began()
             try:
                 while True:
@@ -93,8 +93,9 @@ class ImageCalls:
                 # A retry is safe only if the request was not sent, or certainly had no effect (`not_done`).
                 if error.sent and not failed.not_done:
                     raise failed from None
-                # Try the next master, unless the time has run out. If a master has received the request and
-                # refused it, a leader election may be under way, so `answered` allows more time for retries.
+                # Try the next master, unless the time has run out. `answered` means that a master was
+                # reached. The client then keeps trying for longer, since the cluster may be electing a
+                # leader.
                 self._connection.fail_over(endpoint)
                 if not await attempts.wait_for_retry(answered=error.sent):
                     raise failed from None

@@ -38,9 +38,10 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
         program = facts.ports.get((port.protocol, port.number))
         if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
-            # `port.use` is the text "the proxy of routes".
+            # For example: "nginx has PORT, which the proxy of routes needs".
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
-        # A chain is assumed to block the port if no rule in the chain's netfilter table mentions that port.
+        # A chain's `web_ports` are those of 80 and 443 that some rule in its netfilter table mentions. The
+        # chain is assumed to block the others.
         if closed := [each for each in input_chains if port.number not in each.web_ports]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
             yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
@@ -69,7 +70,7 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
 
 
 def unreachable_port_findings(failures: Mapping[int, str]) -> Iterator[Finding]:
-    """Yields a finding for each Ingress port that this computer cannot connect to.
+    """Yields a finding for each Ingress port that this computer cannot connect to, which may be intended.
 
     `failures` maps each port that was tried to the reason why it failed, or to "" if it worked.
     """
@@ -84,7 +85,7 @@ def unreachable_port_findings(failures: Mapping[int, str]) -> Iterator[Finding]:
 def policy_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     """Yields a finding if some Ready nodes cannot enforce NetworkPolicies.
 
-    Call it only if the cluster has NetworkPolicies.
+    The scheduler keeps pods that a policy selects off such nodes. Call this only if the cluster has policies.
     """
     # By node name: the reason why the node cannot enforce them.
     unable = {}

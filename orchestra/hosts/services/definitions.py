@@ -22,8 +22,9 @@ from orchestra.hosts.services.layout import (
     ServiceLayout,
 )
 
-# The lines that only an agent's systemd unit has, in its sections [Unit] and [Service]. `Delegate=no` means
-# that the agent creates no cgroups below the unit's own.
+# The lines that only an agent's systemd unit has, in its sections [Unit] and [Service]. `Delegate=no` tells
+# systemd that the agent creates no cgroups below the unit's own. Pods keep running while the agent restarts,
+# and systemd may fail to start a unit whose cgroup still has child cgroups with processes.
 _AGENT_UNIT_LINES = """\
 # Units stop in reverse order, so pods terminate while their master, network and disks are still available.
 After=orchestra-master.service remote-fs.target
@@ -98,6 +99,7 @@ def openrc_script(layout: ServiceLayout, program: str) -> str:
     """Returns the text of a role's OpenRC init script. Source: openrc-run(8), supervise-daemon(8)."""
     # An agent starts after the master of the same machine, and so stops before it.
     after_master = " orchestra-master" if layout.role == "agent" else ""
+    # `retry` below makes OpenRC send SIGTERM to the supervisor, and SIGKILL only after an hour.
     return f"""\
 #!/sbin/openrc-run
 {_header(layout)}

@@ -1,10 +1,10 @@
 """Looks up the description of a protobuf message or a field, for `orchestra explain` and OpenAPI.
 
-The descriptions in the kind's strategy (its module in `orchestra.objects.strategies`) come first, and then
-those in `orchestra.objects.docs`, which several kinds share.
+Each kind has a "strategy", a class with its defaults, validation and field descriptions. Those descriptions
+are searched first, and then the ones in `orchestra.objects.docs`, which several kinds share.
 
-A `Resource` is a kind in one API version. Its `stored` is the `Kind` as which the objects are stored, which
-all versions share.
+A `Kind` is a kind in the API version in which its objects are stored. A `Resource` is a kind in any version
+that the API serves, and its `stored` is the corresponding `Kind`.
 """
 
 from collections.abc import Iterator, Mapping
@@ -73,8 +73,8 @@ _COMMON_FIELDS = {
 def field_doc(kind: Kind | Resource | None, message: str, field: str) -> str:
     """Returns the description of a message's field in objects of a kind, or "" if there is none.
 
-    Without a kind, only the shared descriptions are searched. To describe a top-level field that objects of
-    all kinds have, such as apiVersion, pass "" as the message.
+    `message` is the name of a protobuf message, such as "PodSpec", or "" for the top level of any object,
+    which has fields such as apiVersion. Without a kind, only the shared descriptions are searched.
     """
     for docs in _docs_of(kind):
         if found := docs.get(message, {}).get(field):
@@ -101,7 +101,7 @@ def choices(message: str, field: str) -> tuple[str, ...]:
 def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str, str]]]:
     """Yields the tables of descriptions in the order in which they are searched."""
     if isinstance(kind, Resource):
-        # A view is another API version of a stored kind, with its own messages.
+        # `view` is set if this API version differs from the stored one. It describes that version's messages.
         if kind.view is not None:
             yield kind.view.docs
         kind = kind.stored

@@ -35,4 +35,4 @@ class DiskFull(StorageError):
 
 
 class AnnexDamaged(StorageError):
-    """The ZIP archive of images and volumes at the end of a backup (its "annex") is corrupt."""
+    """The "annex" of a backup file is corrupt: its last part, a ZIP archive of images and volumes' data."""

@@ -14,7 +14,7 @@ Section numbers refer to Ongaro's Raft thesis.
     term_start_index   the index of the empty entry with which this leader began its term
     uncommitted_bytes  the size of the leader's entries after the commit index
     unwritten_bytes    the size of the entries that were appended since the last Ready
-    reads.answers      the read indexes that the driver's linearizable reads have to wait for
+    reads.answers      for each linearizable read, the log index that must be applied before it is served
     chunks             received parts of a snapshot that have to be written
     pending_snapshot   a completely received snapshot that the driver has yet to install
     snapshots_wanted   the followers that need a snapshot
@@ -47,8 +47,8 @@ from orchestra.store.raft.state import RaftState
 # Messages that rely on durable state. All others may be sent before the sync, unless the term or the vote has
 # changed (thesis §10.2.1).
 _NEED_SYNC = (AppendResponse, SnapshotResponse, VoteRequest, VoteResponse)
-# The most messages that are held back until the next sync. Older ones are dropped: later acknowledgements
-# include earlier ones.
+# The most messages that are held back until the next sync. Older ones are dropped. That is safe because Raft
+# tolerates lost messages, and acknowledging an entry also acknowledges all entries before it.
 _HELD_MESSAGES_MAX = 64
 
 
@@ -64,7 +64,8 @@ def make_ready(state: RaftState) -> Ready | None:
     entries = log.begin_persist()
     state.unwritten_bytes = 0
     if entries and state.is_leader and state.is_alone:
-        # The driver applies entries only after the sync, so the only member can mark them as committed now.
+        # In a cluster of one member, an entry is committed once it is on this disk. Marking it already now is
+        # safe, because the driver applies this Ready's committed entries only after it has synced them.
         commit_through(state, log.last_index)
     # A new commit index alone causes no write. It is stored together with a new term, vote or entries.
     durable_commit = min(log.commit, log.durable)
@@ -131,8 +132,8 @@ def make_interim_ready(state: RaftState) -> Ready | None:
     if state.is_leader:
         _do_leader_work(state)
     flush_reads(state)
-    # A candidate's vote requests wait for the disk. Meanwhile it tells the other voters its new term, so that
-    # they do not become candidates in the same term.
+    # A candidate may request votes only once its new term is on disk. Until then, `announce_term` tells the
+    # other voters that term, so that they do not time out and compete in it.
     announce_term(state)
     send_now: list[Message] = []
     held: list[Message] = []
@@ -156,15 +157,16 @@ def _waits_for_disk(state: RaftState, message: Message) -> bool:
     if isinstance(message, VoteResponse) and not message.granted:
         return False
     if isinstance(message, VoteRequest | VoteResponse):
-        # A pre-vote (`pre`) changes no durable state, so it needs no sync. But while this member's real vote
-        # is being written, a pre-vote waits too: it could start a new election before that vote is counted.
+        # A pre-vote (`pre`) changes no durable state, so it needs no sync. But it waits while this member's
+        # term or vote is being written. Otherwise it could start the next election while the messages of the
+        # current one are still held back.
         return not message.pre or state.is_vote_unsaved
     if isinstance(message, AppendResponse):
         return not message.refused
     if isinstance(message, SnapshotResponse):
         return True
-    # A leader's messages wait until its term is on disk. (It can become leader before that write only if it
-    # is the only voter.) A follower's heartbeat responses and read requests depend on nothing on its disk.
+    # Other messages wait until the term and the vote are on disk, except for a follower's heartbeat responses
+    # and read requests, which depend on nothing on its disk.
     return state.is_vote_unsaved and not isinstance(message, HeartbeatResponse | ReadRequest)
 
 
@@ -232,7 +234,7 @@ def discard_unpersisted(state: RaftState, ready: Ready) -> bool:
     state.uncommitted_bytes = 0
     log.discard_unpersisted()
     # One of the discarded entries may have been a configuration, so rebuild the leader's list of followers.
-    update_followers(state, log.last_index + 1)
+    update_followers(state, next_index=log.last_index + 1)
     reads = [*ready.reads, *state.reads.answers]
     state.reads.answers = [_limit_read_index(read, log.last_index) for read in reads]
     state.outbox = [*ready.send_now, *ready.send_after_sync, *state.outbox]

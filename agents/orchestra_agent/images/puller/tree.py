@@ -2,8 +2,9 @@
 
 `unpacking.py` calls it for each entry. A hostile archive must not be able to write outside that directory.
 No other process writes there, so `LayerTree` knows which paths are real directories. It creates entries only
-in those, with system calls that follow no symbolic link, and resolves the links in a path itself. As under
-containerd, only the links of this layer count: a directory hides a lower layer's link of the same name.
+in those, with system calls that follow no symbolic link, and resolves the links in a path itself. Like
+containerd, it does not look at lower layers: if `lib` is a link there, the entry `lib/x` still creates a
+directory `lib`, which hides that link.
 
 A directory is *implied* if the archive has entries inside it, but no entry for the directory itself.
 "Attributes" are extended attributes (xattrs). The *agent* is the daemon on each machine of the cluster.
@@ -29,7 +30,7 @@ Contents = Iterator[tuple[int, memoryview]]
 # Source: the OCI image specification, layer.md.
 _WHITEOUT: Final = b".wh."
 _OPAQUE: Final = b".wh..wh..opq"
-# As many zeros as the archive's decompressor yields in one piece, to recognize parts that can become holes.
+# For recognizing parts of a file that are all zeros. A decompressed part has at most PIECE_BYTES.
 _ZEROS: Final = bytes(PIECE_BYTES)
 _HOLE_BYTES_MIN: Final = 1 << 14
 _NODE_FILE_TYPES: Final = {
@@ -40,7 +41,9 @@ _NODE_FILE_TYPES: Final = {
 # The approximate memory that a path takes in a dict or set of `LayerTree`, in addition to its own bytes.
 _PATH_OVERHEAD_BYTES: Final = 300
 # The metadata of every implied directory. It is compared by identity.
-_IMPLIED: Final = TarEntry(b"", tar.DIRECTORY, 0o755, 0, 0, 0, 0, b"", {})
+_IMPLIED: Final = TarEntry(
+    path=b"", kind=tar.DIRECTORY, mode=0o755, uid=0, gid=0, mtime_ns=0, size=0, target=b"", xattrs={}
+)
 # The errors that are caused by the archive's contents, and not by the machine.
 _BAD_ARCHIVE_ERRNOS: Final = (errno.ENAMETOOLONG, errno.EINVAL, errno.EMLINK, errno.ERANGE, errno.E2BIG)
 
@@ -48,15 +51,15 @@ _BAD_ARCHIVE_ERRNOS: Final = (errno.ENAMETOOLONG, errno.EINVAL, errno.EMLINK, er
 class LayerTree:
     """The directory into which one layer is unpacked.
 
-    `count_work` lets the caller limit the work. It is called for each implied directory, and for each
-    symbolic link that a path leads through.
+    `count_work` is called for each implied directory, and for each symbolic link that a path leads through.
+    It raises an error once the archive has caused too many such steps.
     """
 
     def __init__(self, root: Path, count_work: Callable[[], None]) -> None:
         root.mkdir()
         self._root = os.fsencode(root) + b"/"
         self._count_work = count_work
-        # True if this process is root, and its user namespace has other uids as well.
+        # False if this process is not root, or runs in a user namespace that maps only root.
         self._can_change_owners = overlay.can_change_owners()
         # The entry of each directory by its path, with parents before their children.
         self._directories = {b"": _IMPLIED}
@@ -85,12 +88,12 @@ class LayerTree:
     def finish(self) -> dict[str, list[str]]:
         """Sets the directories' times and modes. This comes last, because a mode may forbid writing.
 
-        Returns the implied directories and those that contain whiteouts. The caller saves them in a JSON file
-        with the layer, from which `stacks.py` reads them to compute how the image's layers merge.
+        Returns the paths of the implied directories, and of those that contain whiteouts. The caller saves
+        them with the layer.
         """
         for path, entry in reversed(self._directories.items()):
-            # An unprivileged agent must still be able to read the directories, because it may later merge the
-            # image's layers into one tree.
+            # An unprivileged agent must still be able to read the directories, for example to build a merged
+            # copy of the image's layers.
             os.chmod(self._root + path, entry.mode if self._can_change_owners else entry.mode | 0o500)
             os.utime(self._root + path, ns=_times(entry))
         return {
@@ -104,7 +107,8 @@ class LayerTree:
             return
         path = self._resolve(archive_path)
         parent, _, name = path.rpartition(b"/")
-        # The image builder umoci also writes whiteouts inside a directory that the layer replaces or deletes.
+        # If a layer deletes a directory or replaces it with a file, some image builders (such as umoci) also
+        # write whiteouts for its old contents. These are needless, and have no directory to be created in.
         if name.startswith(_WHITEOUT) and self._is_replaced(parent):
             return
         self._ensure_directory(parent)
@@ -187,8 +191,9 @@ class LayerTree:
         if not os.path.lexists(self._root + path):
             overlay.make_whiteout(self._root + path)
             self._with_whiteouts.add(parent)
-        # If a layer replaces the directory `a` with a link to `b`, the image builder umoci writes whiteouts
-        # such as `a/.wh.x` for the old contents of `a`. These must not make the directory `b/x` opaque.
+        # A directory that the layer has both created and whited out becomes opaque, unless the path leads
+        # through a link. Say that the layer replaces the directory `a` with a link to `b`. A whiteout
+        # `a/.wh.x` is then meant for the old `a/x`, and must not affect `b/x`.
         elif is_direct and path in self._directories:
             overlay.make_opaque(self._root + path)
 
@@ -224,7 +229,7 @@ class LayerTree:
     def _make_node(self, path: bytes, entry: TarEntry) -> None:
         """Creates a FIFO or a device node.
 
-        That is safe because the container runtime keeps containers from opening the host's devices.
+        An image cannot use this to reach the host's devices: the container runtime denies access to them.
         """
         major, minor = entry.device
         try:

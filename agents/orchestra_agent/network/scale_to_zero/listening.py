@@ -1,9 +1,9 @@
 """Waits until a pod that was just scaled up from zero listens on its port.
 
-While a Service has no pods, the node holds its clients' connections and waits for a pod to start. A pod
-without a readiness probe is ready before it listens, and would refuse these connections. So the modules that
-hold them (`packet_holder.py` and `held_connections.py`) first call `until_listening`, which makes test
-connections, and pass the clients' connections on to the pod only when it has returned.
+Unlike Kubernetes, Orchestra can scale an idle workload to zero. The node then holds new connections to the
+workload's Service until a pod has started. A pod without a readiness probe is ready before it listens, and
+would refuse these connections. So the modules that hold them (`packet_holder.py` and `held_connections.py`)
+pass them on to the pod only after `until_listening` has returned.
 """
 
 import asyncio
@@ -29,8 +29,9 @@ async def until_listening(
 ) -> None:
     """Probes the endpoints in rotation, until one does not refuse the connection or there are none.
 
-    `endpoints` returns the current (host, port) pairs. `sources` has the local addresses to connect from, at
-    most one for each IP family. `connect_s` is the timeout of one probe.
+    `endpoints` returns the current (host, port) pairs. A probe is a TCP connection, and `connect_s` is its
+    timeout. `sources` has the probes' source IP addresses, at most one for each IP family. Without one, the
+    kernel chooses.
     """
     now = asyncio.get_running_loop().time
     started_at = now()
@@ -40,8 +41,9 @@ async def until_listening(
         if not await _refuses(host, port, sources, connect_s):
             return
         tries += 1
-        # Pausing for a twentieth of the time so far makes the clients wait at most 5% longer.
-        await asyncio.sleep(min(max((now() - started_at) / 20, _PAUSE_MIN_S), _PAUSE_MAX_S))
+        # The pause grows with the wait: it is 5% of the time so far, within the two bounds.
+        waited_s = now() - started_at
+        await asyncio.sleep(min(max(waited_s / 20, _PAUSE_MIN_S), _PAUSE_MAX_S))
 
 
 async def _refuses(host: str, port: int, sources: Collection[str], connect_s: float) -> bool:

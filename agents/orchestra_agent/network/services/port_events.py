@@ -1,10 +1,11 @@
 """Builds the Events on a Service whose node port conflicts with another program on the node.
 
-If the node agent's userspace proxy serves the node port, it cannot bind the port, and the other program wins.
-If nftables serves it, the rules intercept the packets, and the Service wins. `daemon/reporter.py` records the
-first kind of Event, and `netfilter/shadowed_ports.py` the second.
+The node agent (Orchestra's kubelet and kube-proxy) serves a node port in one of two ways. Its userspace proxy
+listens on the port and relays the connections, which fails if another program has bound the port. Or its
+nftables rules redirect the packets, and then the other program gets no clients. `daemon/reporter.py` records
+the Events for the first case, and `netfilter/shadowed_ports.py` those for the second.
 
-A `RecordEvent` is the data of an Event: its type, reason and message, and a container's name, unused here.
+A `RecordEvent` is the data of an Event: its type, reason and message, and the container that it is about.
 """
 
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -20,8 +21,9 @@ def port_event(node: str, port: int, why: str) -> RecordEvent:
     """
     where = f"port {port} of node {node}"
     if why:
-        return RecordEvent("Warning", "NodePortTaken", f"{where} does not forward to the service: {why}", "")
-    return RecordEvent("Normal", "NodePortServed", f"{where} forwards to the service again", "")
+        message = f"{where} does not forward to the service: {why}"
+        return RecordEvent("Warning", "NodePortTaken", message, container="")
+    return RecordEvent("Normal", "NodePortServed", f"{where} forwards to the service again", container="")
 
 
 def shadowed_port_event(node: str, port: int, program: str) -> RecordEvent:
@@ -33,4 +35,4 @@ def shadowed_port_event(node: str, port: int, program: str) -> RecordEvent:
         f"port {port} of node {node} forwards to the service, so {program or 'another program'} "
         "gets no clients there: move the service or the program to another port"
     )
-    return RecordEvent("Warning", "NodePortCovers", message, "")
+    return RecordEvent("Warning", "NodePortCovers", message, container="")

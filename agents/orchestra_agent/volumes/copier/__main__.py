@@ -1,16 +1,18 @@
 """The entry point of the copier, the node agent's child process that runs one command on a PersistentVolume.
 
-A command is one step of a volume's move, replication, snapshot or backup, such as sending its files.
+Orchestra can move a node-local volume to another node, replicate it, snapshot it and back it up. A command is
+one step of such an operation, such as sending the volume's files.
 
 `server/streams/volume_copies.py` starts the copier. The arguments are the volume's directory, a lock file
 that lets only one copier of the node pause containers at a time, the file descriptor of a socket to the
-agent, the serialized `CopyCommand` in hex, and two thresholds. These are the free bytes and inodes below
-which the node evicts pods, and a received copy must leave that much of the disk free.
+agent, the serialized `CopyCommand` in hex, and two thresholds: how many bytes and inodes must stay free on
+the disk while the copier writes. With less, the node would evict pods.
 
 The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
-JSON. The copier sends `{"pause": true}`, and the agent answers with a pid of each container that uses the
-volume. The copier sends `{"pause": false}` once it has resumed them. Its last line is `{"result": ...}`, with
-a serialized protobuf message in hex, or `{"error": ...}`, with a text.
+JSON. The copier sends `{"pause": true}`, and the agent answers with a list that has one pid for each
+container that uses the volume. The copier pauses these containers, and sends `{"pause": false}` once it has
+resumed them. Its last line is `{"result": ...}`, with a serialized protobuf message in hex, or
+`{"error": ...}`, with a text.
 """
 
 import contextlib

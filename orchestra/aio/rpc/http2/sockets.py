@@ -48,7 +48,7 @@ def acknowledges(connected: socket.socket) -> bool:
     """Works like `is_acknowledged`, but takes a socket."""
     if connected.family == socket.AF_UNIX:
         return True
-    # The first four fields of linux/tcp.h's tcp_info. Probes are sent to a receiver whose buffer is full.
+    # The first four fields of linux/tcp.h's tcp_info. `probes` counts the unanswered zero-window probes.
     _, _, retransmits, probes = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
     return bool(max(retransmits, probes) < _UNANSWERED_MAX)
 
@@ -86,14 +86,14 @@ async def dial(host: str, port: int) -> socket.socket:
     attempts = [partial(_connected, *each) for each in await _addresses(host, port)]
     if len(attempts) == 1:
         return await attempts[0]()
-    _, connected = await first_to_succeed(attempts, (OSError,), _close)
+    _, connected = await first_to_succeed(attempts, failures=(OSError,), discard=_close)
     return connected
 
 
 async def bind(host: str, port: int) -> list[socket.socket]:
     """Binds a socket to each local address of a host, all on the same port. Raises: OSError.
 
-    The host 0.0.0.0 includes IPv6.
+    A wildcard host, even 0.0.0.0, gets one socket for both IPv4 and IPv6 if the machine supports that.
     """
     if host in ("0.0.0.0", "::", "*") and socket.has_dualstack_ipv6():
         with contextlib.suppress(OSError):

@@ -2,9 +2,8 @@
 
 `DefinitionsReconciler` combines Kubernetes' naming and establishing controllers. `CleanupReconciler` is its
 CRD finalizer. Every master (API server) serves a custom kind once the definition is Established.
-`context.objects` is the store of API objects, and its `defined` is this master's cache of the definitions and
-their kinds. The store's `mutate` reads an object, applies a function to it, and writes it back. Its `rng` is
-a random generator, with which a work queue adds jitter to its retries.
+`context.objects` is the store of API objects. Its `mutate` reads an object, applies a function to it, and
+writes it back. Definitions are cluster-scoped, so their namespace argument is "".
 
 A definition's *names* are those in its `spec.names`: the plural, singular, short names, kind and list kind. A
 *name key* is a string such as `example.com/kind/Widget` that identifies one of these within an API group.
@@ -40,7 +39,7 @@ _BY_NAME_KEY: Final = "name"
 # The index, by API group, of the definitions whose names were refused.
 _BY_CONFLICT: Final = "conflict"
 # A deleted definition waits at most this long for the garbage collector to handle the dependents of its
-# custom objects. Once their kind is unknown, the garbage collector cannot verify that these objects are gone.
+# custom objects. The collector looks up a dependent's owner first, which it cannot do without the definition.
 _GARBAGE_COLLECTION_WAIT_NS: Final = 30 * NS_PER_SECOND
 _GARBAGE_COLLECTION_POLL_NS: Final = NS_PER_SECOND // 5
 # While custom objects remain, the longest and the shortest time between two reconciles of their definition.
@@ -64,6 +63,7 @@ class DefinitionsReconciler:
     """Accepts a definition's names and marks it Established, in one write. Queue keys are `metadata.name`."""
 
     def __init__(self, context: ControllerContext) -> None:
+        # `rng` is the random generator for the jitter of retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
@@ -133,8 +133,8 @@ class CleanupReconciler:
     """Deletes the custom objects of a deleted definition, and then removes the definition's finalizer.
 
     No new custom object can appear meanwhile. A master refuses to create one if its cached definition is
-    being deleted. If that cache is stale, the write fails, because its transaction checks the definition's
-    revision.
+    being deleted. If it has not seen the deletion yet, the create still fails: the store commits it only if
+    the stored definition is the same as the cached one.
 
     `is_collecting` returns whether the garbage collector still has to handle dependents whose owners are of a
     given kind.
@@ -179,8 +179,8 @@ class CleanupReconciler:
         definition = self._definitions.get("", key)
         if definition is None or not _needs_cleanup(definition):
             return DONE
-        # Wait until this master knows the kinds of all stored definitions. A definition that was never
-        # established has no kind.
+        # `defined` is this master's cache of the kinds that definitions define. Wait until it is up to date.
+        # A definition that was never established has no kind.
         await self._objects.defined.catch_up()
         kind = self._objects.defined.kind_of(definition)
         if kind is not None:
@@ -193,8 +193,8 @@ class CleanupReconciler:
             if empty_for_ns < _GARBAGE_COLLECTION_WAIT_NS and self._is_collecting(kind):
                 return ReconcileResult(requeue_after_ns=_GARBAGE_COLLECTION_POLL_NS)
         if len(definition.metadata.finalizers) > 1:
-            # Another finalizer keeps the definition visible, so report that the cleanup is done. Otherwise
-            # the next line makes it disappear, and this expensive write would be wasted.
+            # Another finalizer will keep the definition in existence, so report that the cleanup is done. If
+            # there is no other, the definition is about to disappear, and nobody would read the condition.
             await self._write_condition(definition, _NEVER_ESTABLISHED if kind is None else _COMPLETED)
         await remove_finalizer(self._objects, definition, CLEANUP_FINALIZER)
         return DONE
@@ -206,8 +206,8 @@ class CleanupReconciler:
     async def _delete_objects(self, definition: apiextensions.CustomResourceDefinition, kind: Kind) -> bool:
         """Deletes all objects of the kind, and returns whether they are gone."""
         try:
-            # These deletes are made as EXEMPT, an identity that bypasses admission webhooks. Kubernetes does
-            # the same, because the program that serves a webhook is often uninstalled before its definitions.
+            # Writes as EXEMPT bypass admission webhooks, as these deletes do in Kubernetes. A webhook's
+            # server is often uninstalled before the definitions, and its absence would block the deletes.
             with writing_as(EXEMPT):
                 await self._objects.delete_collection(kind)
         except ApiError as error:

@@ -3,11 +3,11 @@
 This is an Orchestra feature (docs/maintenance.md). A user requests a reboot, or a node reports that it needs
 one and is rebooted automatically during a maintenance window. The progress is a `Reboot` record in an
 annotation of the Node. `plans.reboots` decides each step from a `RebootObserved`, the state of the cluster.
-The cluster has recovered when as many masters run, and each drained workload has as many ready pods, as
-before the drain.
 
 A node's agent is its daemon, like the kubelet. The masters are the control plane servers, and the one that
-leads runs the controllers. A master may run on a machine that is rebooted.
+leads runs the controllers. A master may run on a machine that is rebooted. The cluster has recovered when the
+number of running masters, and the number of ready pods of each drained workload, are back at what they were
+before the drain.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -53,7 +53,7 @@ _BY_UID: Final = "reboot-uid"
 _EVICTION_CAUSE: Final = replace(EVICTION_API_CAUSE, message="the node reboots")
 # The controller polls, because no event announces that a master is back or that a maintenance window opens.
 # The first interval applies while a reboot is requested or in progress. The second applies while a node only
-# reports that it needs one. If none does, there is no polling.
+# reports that it needs one. In all other cases there is no polling.
 _ACTIVE_POLL_NS: Final = NS_PER_SECOND
 _IDLE_POLL_NS: Final = 30 * NS_PER_SECOND
 # The shortest time between two reconciles.
@@ -98,7 +98,7 @@ class RebootsReconciler:
         )
         for informer in (self._daemon_sets, *self._owners):
             informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
-        # Without `replays`, the handler is not called for the nodes that are cached already.
+        # With `replays=False`, the handler is called only for future changes, not for the cached nodes.
         self._nodes.subscribe(self._node_changed, replays=False)
         self.informers = (self._nodes, self._pods, self._volumes, self._daemon_sets, *self._owners)
 
@@ -116,8 +116,8 @@ class RebootsReconciler:
         if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
         # An earlier write that timed out may still have begun a reboot or evicted a pod, and the plan must
-        # see that. `check_guards` commits an empty transaction, which fails unless this master still leads.
-        # Then wait until the informers have reached the store's revision.
+        # see that. So bring the informers up to date. `check_guards` commits an empty transaction, which
+        # tells this master the store's current revision. It raises if this master no longer leads.
         await self._objects.check_guards()
         for informer in (self._nodes, self._pods):
             await informer.wait_revision(self._objects.store.revision)
@@ -132,15 +132,15 @@ class RebootsReconciler:
     def _observe(self, masters: int, masters_down: Sequence[str]) -> RebootObserved:
         now = self._clock.wall_ns() // NS_PER_SECOND
         return RebootObserved(
-            now,
-            self._nodes.list(),
-            lambda node: self._pods.by_index(BY_NODE, node),
-            cache(self._workload),
-            lambda uid: bool(self._daemon_sets.by_index(_BY_UID, uid)),
-            masters,
-            masters_down,
-            self._is_in_window(now),
-            self._volumes.list,
+            now=now,
+            nodes=self._nodes.list(),
+            pods_on=lambda node: self._pods.by_index(BY_NODE, node),
+            workload=cache(self._workload),
+            is_daemon_set=lambda uid: bool(self._daemon_sets.by_index(_BY_UID, uid)),
+            masters=masters,
+            masters_away=masters_down,
+            allows_automatic_reboots=self._is_in_window(now),
+            volumes=self._volumes.list,
         )
 
     def _workload(self, uid: str) -> Workload | None:
@@ -171,7 +171,8 @@ class RebootsReconciler:
 
     async def _evict(self, pod: core.Pod) -> str:
         """Evicts a pod. Returns the reason if a disruption budget refuses, and otherwise ""."""
-        # `delete_options` makes the pod's uid a precondition. `unless_gone` returns None if the pod is gone.
+        # `delete_options` limits the eviction to the pod with this uid. `unless_gone` returns None instead of
+        # raising if that pod no longer exists.
         try:
             evicted = await unless_gone(
                 self._objects.evict(*key_of(pod), delete_options(pod), _EVICTION_CAUSE)
@@ -179,9 +180,9 @@ class RebootsReconciler:
         except TooManyRequests as error:
             return error.message
         if evicted is not None:
-            # The next reconcile waits until the cache shows this state of the pod.
-            last_state, _ = evicted
-            self._writes.expect(_ALL, last_state)
+            # The next reconcile waits until the informer shows the eviction.
+            evicted_pod, _is_gone = evicted
+            self._writes.expect(_ALL, evicted_pod)
         self.queue.add(_ALL)
         return ""
 

@@ -1,14 +1,14 @@
 """Parses a pod's inter-pod rules for the scheduler: pod affinity, anti-affinity and topology spread.
 
-The result is part of the pod's PodShape, which is the scheduler's summary of all that decides where a pod may
-run. The scheduler plugins InterPodAffinity and PodTopologySpread evaluate the rules.
+The scheduler plugins InterPodAffinity and PodTopologySpread evaluate the parsed rules.
 
 NOTHING is the selector that never matches, whatever the labels are, and `selector.nothing` is true for it. It
 stands for a LabelSelector that is unset or invalid.
 
-A rule's "scope" is the set of pods that it selects, by labels and namespaces. "Tags" are index keys that let
-`topology_counts.py` match pods with scopes without testing every pair: a pod can be in a scope only if the
-two share a tag. A tag is ANY_POD, (namespace,), or (namespace, label key, label value).
+A rule's "scope" is the set of pods that it selects, by labels and namespaces. To avoid testing every pod
+against every scope, `topology_counts.py` indexes both by "tags": a pod can be in a scope only if the two
+share a tag. A tag is ANY_POD, (namespace,), or (namespace, label key, label value). For example, the scope
+`app=web` in the namespace `shop` has the tag ("shop", "app", "web"), and so has each pod in that scope.
 """
 
 from collections.abc import Hashable, Mapping
@@ -107,11 +107,11 @@ class SpreadConstraint(NamedTuple):
 class PlacementRules:
     """All inter-pod rules of one pod."""
 
-    # The input from which the rules were parsed. Only it is compared, because it is quick to hash.
+    # The input from which the rules were parsed. Equality and hashing use only this field, for speed.
     source: Hashable = None
     terms: tuple[AffinityTerm, ...] = field(default=(), compare=False)
     spreads: tuple[SpreadConstraint, ...] = field(default=(), compare=False)
-    # The first error in a selector, or "". As in Kubernetes, API validation accepts some invalid selectors.
+    # The error of the first invalid selector, or "". API validation does not catch every invalid selector.
     selector_error: str = field(default="", compare=False)
 
 

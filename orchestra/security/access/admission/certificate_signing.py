@@ -33,8 +33,8 @@ from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Cla
 _SECONDS_MAX: Final = 365 * 86400
 # As in Kubernetes, a certificate is valid from this long before it was issued, for clocks that are behind.
 _BACKDATE_SECONDS: Final = 300
-# A certificate of at least this lifetime also ends _BACKDATE_SECONDS earlier, so that its whole validity has
-# the requested length.
+# From this requested lifetime on, the backdating counts towards the lifetime: a certificate for 8 hours is
+# valid from 5 minutes ago, and for 7 hours 55 minutes from now. A shorter one gets its full time from now.
 _LONG_SECONDS: Final = 8 * 3600
 
 
@@ -87,9 +87,10 @@ async def require_for_signer(verb: str, signer: str) -> None:
 class MasterAuthority:
     """The cluster's certificate authority and token signer. It implements the controllers' `Authority`.
 
-    `cache` has the stored credentials, which are the records of who may authenticate. `cache.keys.trust`
-    lists the cluster's CAs, oldest first. `cache.keys.keyring` has two private keys under each CA's id: one
-    signs certificates, and the other signs ServiceAccount tokens.
+    Unlike Kubernetes, Orchestra stores a record, a `Credential`, for each client certificate that it accepts.
+    `cache` holds these records, and the cluster's keys. A cluster has several CAs after a CA rotation, and
+    `cache.keys.trust` lists them, oldest first. `cache.keys.keyring` has two private keys under each CA's id:
+    one signs certificates, and the other signs ServiceAccount tokens.
     """
 
     def __init__(self, cache: CredentialCache) -> None:
@@ -168,9 +169,10 @@ class MasterAuthority:
         # `lookup_key` returns the public key in the form that credentials store. `ends` is the Unix time at
         # which the stored credential expires.
         ends = await CredentialManager(cache).add_user_key(wanted, lookup_key(parsed.key), seconds)
-        # The CA's private key, and the cross-certificates for clients that trust only an earlier CA.
+        # `signer` is the CA's private key. `chain` has cross-certificates, in which an earlier CA signs its
+        # successor, so that a client that trusts only the earlier CA can verify the new certificate.
         signer, chain = cache.keys.signer()
-        # The clock may have reached the next second since `begins`.
+        # `ends` comes from a later reading of the clock than `begins`. `min` keeps the validity from growing.
         validity = begins, min(ends, begins + _BACKDATE_SECONDS + seconds)
         enciphers = "key encipherment" in request.spec.usages
         return issue_requested(name, parsed.groups, parsed.key, signer, validity, enciphers) + chain

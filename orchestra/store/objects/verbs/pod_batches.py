@@ -5,9 +5,9 @@ prototype. Further pods in the same second are byte-level copies of it, each wit
 of the ServiceAccount token volume.
 
 A copy goes only through the commit, which is the last step and writes the pod to the key-value store. It is
-charged to the ResourceQuotas, and its transaction checks the prototype's preconditions, which are the
-revisions of the objects that admission has read. If the commit fails, the pod goes through the whole chain.
-So does every pod that a webhook or an admission policy matches.
+charged to the ResourceQuotas. Its commit fails if an object that admission read for the prototype, such as
+the Namespace or the ServiceAccount, has changed since. The pod then goes through the whole chain. So does
+every pod that a webhook or an admission policy matches.
 
 A "request" is a `CreateWrite`, which holds the state of one attempt to create a pod.
 """
@@ -40,8 +40,8 @@ class _Prototype:
     volume: bytes
     # The pod's creationTimestamp. The prototype is valid only during this second.
     seconds: int
-    # The conditions under which a copy may be committed, such as "this key is still at revision 7". They are
-    # grouped by the store key (or key prefix) that admission has read.
+    # For each store key that admission has read: the checks, like etcd's Compare, that it is unchanged. The
+    # transaction of each copy includes them.
     preconditions: dict[bytes, Sequence[Compare]]
 
 
@@ -111,8 +111,8 @@ class PodSeries:
 
     def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
-        # `is_reviewed` means that webhooks or admission policies have run. `reservations` is what admission
-        # has allocated for this one pod, to be written in the same transaction. A copy would lack both.
+        # `is_reviewed` means that webhooks or admission policies have run, and they must see each pod.
+        # `reservations` are further store operations that admission has added for this one pod's transaction.
         if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata

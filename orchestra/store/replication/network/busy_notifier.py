@@ -2,9 +2,9 @@
 
 Each master (control plane server) is a member of one Raft group, and the other members are its peers. A
 thread notices that the loop is late, and calls the RPC `Busy` on a peer. A follower that gets this call
-starts no election, and a leader counts the caller as active. The call only restarts the peer's timers: it
-confirms no read, renews no lease and commits nothing. A process that is dead, frozen or partitioned makes no
-such calls, and one whose loop hangs stops after NOTIFY_SECONDS_MAX.
+starts no election, and a leader counts the caller as active. The call only restarts the peer's timers, and
+has none of a heartbeat's other effects. A real failure is still detected: a process that is dead, frozen or
+partitioned makes no such calls, and if only the loop hangs, the calls stop after NOTIFY_SECONDS_MAX.
 
 Each `PeerLink`, the connection to one peer, has its own BusyNotifier.
 """
@@ -58,8 +58,8 @@ class BusyNotifier:
     def report_on_time(self, term: int) -> None:
         """Records that the event loop is on time.
 
-        `term` is the Raft term in which the peer expects heartbeats or responses to heartbeats from this
-        member, or 0 if it expects none.
+        `term` is the current Raft term, or 0 if the peer is not to be notified. A leader notifies all its
+        peers, and a follower only its leader.
         """
         self._last_report = (time.monotonic(), term)
 

@@ -1,12 +1,16 @@
 """The gRPC service Peers, with which a member of the store's Raft group receives messages from the others.
 
 Each member is a master (a control plane server). The transport (`grpc_transport.py`), which sends and
-receives a member's Raft messages, runs this service. Talk is the stream of messages from one peer (see
-`peer_link.py`). Busy reports that the caller is alive but too overloaded to send heartbeats, which prevents a
-needless election. Hello asks for the cluster's id, its members and its leader, as this member knows them.
+receives a member's Raft messages, runs this service. It has three RPCs:
 
-`frm` ("from") is the caller's member id, and an "incarnation" is a random id for one run of a member's
-process. The constants `*_KEY` are keys of a call's gRPC metadata.
+- Talk is the stream of Raft messages from one peer (see `peer_link.py`).
+- Busy says that the caller is alive, but too overloaded to send heartbeats. This member then does not treat
+  the caller's silence as a failure, and starts no election because of it.
+- Hello asks for the cluster's id, its members and its leader, as this member knows them.
+
+`frm` ("from") is the caller's member id. An "incarnation" is a random id that changes whenever a member's
+process restarts. A `LinkIdentity` has the cluster's id, and this member's id and incarnation. The constants
+`*_KEY` are keys of a call's gRPC metadata.
 """
 
 import asyncio
@@ -94,6 +98,7 @@ class PeersServer:
         if replaced is not None:
             # This cancels the task of the peer's earlier stream, whose caller gets UNAVAILABLE.
             end_call(replaced)
+        # ACCEPTED_KEY tells the caller that this member has accepted the stream.
         await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (INCARNATION_KEY, own.incarnation)))
         callbacks.opened(frm, addresses)
         try:
@@ -108,7 +113,7 @@ class PeersServer:
 
     async def Busy(self, request: pb.BusyRequest, context: Context) -> pb.BusyResponse:
         own, callbacks, frm, _ = self._admit(context)
-        callbacks.receive((Busy(frm, own.member, request.term),))
+        callbacks.receive((Busy(frm=frm, to=own.member, term=request.term),))
         return pb.BusyResponse()
 
     def _admit(self, context: Context) -> tuple[LinkIdentity, PeerCallbacks, int, list[str]]:

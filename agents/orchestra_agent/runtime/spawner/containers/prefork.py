@@ -2,12 +2,13 @@
 
 The first half of a start is the same for nearly every container: a PID namespace, a mount namespace, /proc,
 /sys and masked files. The preforked process does that, then waits for its configuration from its parent, the
-spawner, which is the node's container runtime. A container that needs something else, or comes too soon, is
-forked in the ordinary way.
+spawner, which is the node's container runtime. If no preforked process is ready, or a container needs a
+different setup, the spawner forks the container's process on request.
 
-There are two kinds. The program of a container that runs from an image is PID 1 of its namespace. A container
-without an image runs a program that is installed on the node, and has a pause process as PID 1. One process
-of each kind that the node uses is kept ready, or a batch while many pods start.
+There are two kinds of container. One runs from an image, and its program is PID 1 of its namespace. The
+other, which Kubernetes lacks, has no image: it runs a program that is installed on the node, and has a pause
+process as PID 1. One process is kept ready for each kind that the node uses, or several while many pods
+start.
 
 `NodeRootfs` has the parts that the root file systems of all containers share, and `PodRootfs` those of one
 pod, such as its /etc/hosts. `child.begin` takes the first half of a start. `child.run` takes the rest and
@@ -71,8 +72,10 @@ class PreforkedProcesses:
     def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool) -> None:
         """Forks a process of each kind in use that has none. Raises: OSError.
 
-        `has_time` means that no container is about to start, so that page faults can be taken in advance too.
+        `has_time` means that no container is about to start. Then the spawner and the new processes also call
+        `take_page_faults`.
         """
+        # Until a kind has been used, prepare for a container without an image.
         kinds = list(self._by_kind) or [False]
         wanted = [self.of_kind(for_image=for_image) for for_image in kinds]
         missing = [each for each in wanted if not each.pid]
@@ -87,13 +90,13 @@ class PreforkedProcesses:
         """Forks the processes for several containers that are about to start. Raises: OSError.
 
         After a fork, the spawner's first write to each page causes a copy-on-write fault. These faults cost
-        more than the fork. With several forks in a row, most of them occur only once, after the last fork.
+        more than the fork. Forking several times in a row avoids most of them between the forks.
         """
         for each in self._by_kind[for_image][:count]:
             each.fork(pid_namespaces, node)
 
     def join_groups(self) -> None:
-        """Tells the process that has just become a container that its cgroups exist."""
+        """Lets the process that `start` has just configured join its cgroups. Call it once they exist."""
         for each in self._all():
             each.join_groups()
 
@@ -165,11 +168,14 @@ class PreforkedProcess:
     ) -> tuple[int, int]:
         """Makes the process call `child.run`. Returns its pid and that of its pause process.
 
-        `tags` has an ID for the container and one for its pause process. Each is stored in the process's
-        unused limit RLIMIT_LOCKS, which children inherit, so that they can be found without cgroups.
-        `namespaces` has (descriptor, CLONE_NEW* flag) for each namespace to join. `tmpfs` lists the pod's
-        volumes in memory, which are passed as descriptors, because they were mounted after the process left
-        the spawner's mount namespace. The process waits for `join_groups` before it joins its cgroups.
+        The process waits for a call of `join_groups` before it joins its cgroups.
+
+        tags: a number that identifies the container, and one for its pause process. Each is stored in that
+            process's RLIMIT_LOCKS, which Linux ignores and child processes inherit. So the spawner can find
+            all processes of a container even on a node without cgroups.
+        namespaces: (descriptor, CLONE_NEW* flag) for each namespace to join.
+        tmpfs: the paths of the pod's tmpfs volumes. They were mounted after the fork, so the process may not
+            see them in its own mount namespace. Each mount is therefore sent to it as a descriptor.
 
         Raises: OSError if the slot is empty, or the process is unsuitable for the request.
         """
@@ -208,7 +214,7 @@ class PreforkedProcess:
         return pids
 
     def join_groups(self) -> None:
-        """Tells the process, if it has just become a container, that its cgroups exist."""
+        """Tells the process that its cgroups exist. Does nothing unless `start` has just configured it."""
         if self._socket is not None and not self.pid:
             with contextlib.suppress(OSError):
                 self._socket.send(b"+")
@@ -243,6 +249,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
         # An error in the first steps is reported once there is a container to report it for.
         failed: list[OSError] = []
         try:
+            # The root file system is based on an image, or on the node's own `/`.
             child.begin(node, {**defaults.blank_config(), "base": "image" if for_image else "node"})
         except OSError as error:
             failed.append(error)
@@ -262,7 +269,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
             namespaces = fds[: len(kinds)]
             mounts = fds[len(kinds) :]
 
-            # `child.run` calls this in place of `child.begin`, which has run already.
+            # `child.run` calls this in place of `child.begin`, which this process has called above.
             def begin(*_: object) -> None:
                 for error in failed:
                     raise error

@@ -41,18 +41,18 @@ PODS_PER_RECONCILE_MAX = 500
 PODS_PER_STEP = 100
 
 REPLICA_FAILURE = "ReplicaFailure"
-# Finished pods are kept for their logs and their status, up to this many for each owner with replicas
-# above 0.
+# Each owner keeps up to this many finished pods, for their logs and their status. An owner that is scaled to
+# 0 keeps none.
 FINISHED_MAX = 10
-# The clocks of masters (control plane servers) may differ. If a Ready condition's time is further in the
-# future than this, it is reset to the present.
+# The clocks of masters (control plane servers) may differ. If the lastTransitionTime of a pod's Ready
+# condition is further in the future than this, the controller overwrites it with the current time.
 CLOCK_SKEW_NS_MAX = 2_000_000_000
 
 
 class UniformPodCounts(NamedTuple):
-    """A summary of an owner's active pods, which saves reading each pod if they all have the same labels.
+    """The numbers of an owner's active and ready pods, for an owner whose pods all have the same labels.
 
-    `sample` is any one of the owner's pods, and supplies these labels.
+    They save the plan from reading each pod. `sample` is any one of the pods, and is used for its labels.
     """
 
     sample: core.Pod
@@ -63,8 +63,8 @@ class UniformPodCounts(NamedTuple):
 def needs_only_counts(owner: ReplicaSetLike, uniform: UniformPodCounts) -> bool:
     """Whether the counts suffice for the plan, so that it need not look at single active pods.
 
-    That is so if none has to be deleted or released, and none has to wait for minReadySeconds.
-    The caller must also check that the owner has no orphans to adopt.
+    That is so if no pod has to be deleted, all still match the owner's selector, and none has to wait for
+    minReadySeconds. The caller must also check that the owner has no orphans to adopt.
     """
     return (
         uniform.active <= wanted_replicas(owner)
@@ -83,8 +83,8 @@ class ReplicasObserved:
     # The number of active pods of all ReplicaSets of the owner's Deployment, by node. With None, only the
     # owner's own pods are counted. Surplus pods are deleted from crowded nodes first.
     related_by_node: Mapping[str, int] | None = None
-    # How many missing pods must not be created yet. This is a back-off after pods that ended soon after their
-    # creation, for example because their node rejected them.
+    # How many of the missing pods must not be created yet. Unlike Kubernetes, Orchestra backs off before it
+    # replaces pods that ended soon after their creation, for example because their node rejected them.
     held: int = 0
     # If set, these counts stand for the active pods, which `pods` then omits. See `needs_only_counts`.
     uniform_counts: UniformPodCounts | None = None
@@ -114,7 +114,7 @@ class ReplicasPlan:
     held: int
     # Whether all desired pods exist and are ready.
     complete: bool
-    # The active pods, without those that were observed only as counts.
+    # The active pods. Empty if the input had `uniform_counts` in their place.
     active: tuple[core.Pod, ...]
     counts: PodCounts
     # The pods that were deleted but have not finished yet.
@@ -157,7 +157,12 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
     uniform = observed.uniform_counts
     if uniform is not None:
         is_labelled = _has_labels(uniform.sample, tuple(owner.spec.template.metadata.labels.items()))
-        counts = PodCounts(uniform.active, uniform.active if is_labelled else 0, uniform.ready, uniform.ready)
+        counts = PodCounts(
+            replicas=uniform.active,
+            fully_labeled=uniform.active if is_labelled else 0,
+            ready=uniform.ready,
+            available=uniform.ready,
+        )
     for number, pods in enumerate(batches(observed.pods, PODS_PER_STEP)):
         if number:
             yield
@@ -176,14 +181,15 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
         available_times.append(next_available_at(active[batch_start:], min_ready_seconds, now_ns))
     missing = 0 if deleting else wanted - counts.replicas
     held = min(observed.held, max(0, missing))
-    # A pod is fenced if its annotation orchestra.dev/at-most-one forbids that it and its replacement run at
-    # the same time. So a fenced pod is not replaced while it is terminating.
-    create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), PODS_PER_RECONCILE_MAX)
+    # A "fenced" pod has Orchestra's annotation orchestra.dev/at-most-one, which means that its replacement
+    # may start only after it has stopped. So it is not replaced while it is terminating.
+    still_stopping = sum(is_fenced(pod) for pod in terminating)
+    create = min(max(0, missing - held - still_stopping), PODS_PER_RECONCILE_MAX)
     return ReplicasPlan(
         PodActions(
             OwnershipPlan(tuple(adopt), tuple(release), tuple(owned)),
             create=(pod_from_template(owner),) * create if create else (),
-            # `delete` is for active pods, and `remove` for finished pods, which need no grace period.
+            # Both delete pods: `delete` active ones with a grace period, `remove` finished ones at once.
             delete=(yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else (),
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
             # The time of these pods' Ready condition is reset to the present.

@@ -12,10 +12,10 @@ from zlib import crc32
 
 from orchestra.control.edge.gateways.plans.inputs import Fact, ResourceRef
 
-# The range lies above the ports that Orchestra assigns to pods, NodePorts, and Linux's ephemeral ports.
+# The range lies above the NodePorts and Linux's ephemeral ports.
 TARGET_PORTS: Final = range(61_000, 65_536)
-# A dependency key. The planner records it for each Gateway that got no target port. When a port is freed, it
-# plans all Gateways with this key again.
+# The planner plans a Gateway again when one of its inputs changes, and a `Fact` is the key of such an input.
+# This one is an input of each Gateway that got no target port, and counts as changed when a port is freed.
 FREE_PORT_FACT: Final[Fact] = ("free target port",)
 
 

@@ -64,7 +64,7 @@ LIMITS: Final[Mapping[str, ClusterLimit]] = {
 class ClusterLimits(Plugin):
     """Refuses an API request that takes the cluster over one of LIMITS.
 
-    `store` is the cluster's key-value store, which is like etcd.
+    `store` is a client of the cluster's key-value store, which is like etcd. This plugin only reads from it.
     """
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
@@ -82,7 +82,8 @@ class ClusterLimits(Plugin):
 
     async def admit(self, request: Request) -> None:
         if not request.write_options.manager:
-            # Orchestra's own writes, which have no field manager, are not limited.
+            # Every API request has a field manager. Writes without one come from Orchestra's own controllers,
+            # and are not limited.
             return
         kind = request.kind
         limit = LIMITS[kind.resource]
@@ -96,8 +97,8 @@ class ClusterLimits(Plugin):
             present = await self._total(kind, limit.count_items) if added > 0 else 0
         if added <= 0 or present + added <= limit.most:
             return
-        # Tools that create an object and then update it rely on the error AlreadyExists. So if the store has
-        # the object's key already, the request passes here, and fails with that error later.
+        # A create of an existing object passes here, so that it fails later with AlreadyExists instead of
+        # Forbidden. Many tools try a create first, and fall back to an update only on AlreadyExists.
         if request.old is None and await self._store.get(kind.key(request.namespace, request.name).encode()):
             return
         raise request.forbidden(
@@ -111,8 +112,8 @@ class ClusterLimits(Plugin):
         changed = await self._store.range(_range_of(kind, after=revision))
         counts = dict(known)
         for kv in changed.kvs:
-            # Decoding many objects would block the event loop, so let other tasks run now and then. With
-            # `for_response`, this task resumes without waiting in line behind the controllers' tasks.
+            # Decoding many objects would block the event loop, so let other tasks run now and then.
+            # `for_response` says that an API client is waiting, so this does not queue behind controllers.
             await yield_if_due(for_response=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))
