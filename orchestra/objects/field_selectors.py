@@ -29,22 +29,24 @@ _CACHED_LENGTH_MAX: Final = 1024
 class _FieldReader(NamedTuple):
     """How to read one selectable field from an object."""
 
-    # Returns the selector values that match the object. An unset number, for example, matches "" and "0".
+    # Returns each text V for which `field=V` matches the object. For an unset number these are "" and "0".
     read: Callable[[Any], tuple[str, ...]]
     # Whether the value is a string that appears verbatim in the object's stored protobuf bytes.
     is_stored_verbatim: bool = False
-    # The path of protobuf fields to the stored value. It is empty if no single stored field has the value.
+    # The names of the nested protobuf fields that lead to the value, such as ("spec", "nodeName"). It is
+    # empty if the value is computed, or is not in the stored bytes.
     steps: tuple[str, ...] = ()
 
 
-# Kubernetes' selector names that are not the path of a single value, by kind and name.
+# The names that Kubernetes accepts in selectors although no single-valued field has that path, by kind and
+# name. For example, `spec.host` is an alias of `spec.nodeName`.
 _DERIVED: Final = {
     ("Event", "source"): _FieldReader(lambda event: (event.source.component or event.reportingComponent,)),
     ("Job", "status.successful"): _FieldReader(lambda job: (str(job.status.succeeded),)),
     ("Pod", "spec.host"): _FieldReader(
         lambda pod: (pod.spec.nodeName,), is_stored_verbatim=True, steps=("spec", "nodeName")
     ),
-    # Kubernetes accepts this name, and gives it no value.
+    # As in Kubernetes, this name is accepted, but its value is always "".
     ("Pod", "status.podIPs"): _FieldReader(lambda _: ("",)),
 }
 
@@ -80,7 +82,8 @@ class NameRangeRequirement(FieldRequirement):
 
     path: str = "metadata.name"
     value: str = ""
-    # True, so that `FieldSelector.exact` does not take `value` for the whole name.
+    # Nothing is negated here, and `matches` ignores this. It is True because `FieldSelector.exact` reads any
+    # requirement with False as `path=value`, and would conclude that the name must equal `value`.
     negated: bool = True
     # The exclusive start of the range of keys.
     after: str = ""
@@ -196,7 +199,7 @@ def parse_field_selector(text: str, message_type: type[Message] | None = None) -
     backslash escapes a backslash, a comma or an equals sign. With `message_type`, the fields must exist in
     that type.
 
-    Raises: BadRequest that says what is wrong and where, also beyond SELECTOR_LENGTH_MAX characters.
+    Raises: BadRequest if the text is invalid, or is longer than SELECTOR_LENGTH_MAX characters.
     """
     if len(text) > SELECTOR_LENGTH_MAX:
         raise BadRequest(f"the field selector is longer than {SELECTOR_LENGTH_MAX} characters")
@@ -290,7 +293,8 @@ def _field_reader(message_type: type[Message], path: str) -> _FieldReader:
         if found.is_list or found.is_map:
             raise _no_such_field(message_type, path, f'"{name}" is not a single value')
         field = found
-        # `inline_path` leads through the protobuf sub-messages that JSON inlines into their parent.
+        # JSON may show the fields of a protobuf sub-message directly in its parent, like those of an embedded
+        # Go struct. `inline_path` names such sub-messages on the way to the field, and is usually empty.
         steps.extend((*field.inline_path, name))
     # RAW is arbitrary JSON, and JSON_SCHEMA is the OpenAPI schema in a CustomResourceDefinition.
     if field is None or field.schema is not None or field.shape in (Shape.RAW, Shape.JSON_SCHEMA):
@@ -327,7 +331,7 @@ def _new_field_reader(steps: tuple[str, ...], field: Field) -> _FieldReader:
         # The resourceVersion is the revision at which the store last wrote the object. The store keeps it
         # outside the object's stored bytes.
         return _FieldReader(read)
-    return _FieldReader(read, shape is Shape.STRING, steps)
+    return _FieldReader(read, is_stored_verbatim=shape is Shape.STRING, steps=steps)
 
 
 def _no_such_field(message_type: type[Message], path: str, why: str) -> BadRequest:

@@ -2,8 +2,9 @@
 
 Most validations take microseconds, less than a handover to a thread. But a few take seconds: those against a
 custom resource's schema, and those that compile CEL expressions. So the code that writes API objects to the
-store first calls `run_inline`. The schema validator and the CEL compiler read IS_INLINE, and raise
-TooSlowForInline when they exceed a small budget. The caller then repeats the validation in a thread.
+store first calls `run_inline`. While IS_INLINE is true, the schema validator and the CEL compiler each count
+their steps, and raise TooSlowForInline at a limit that corresponds to some tens of milliseconds. The caller
+then repeats the validation in a thread.
 """
 
 from collections.abc import Callable
@@ -17,11 +18,11 @@ IS_INLINE: Final = ContextVar("is_inline", default=False)
 
 
 class TooSlowForInline(Exception):
-    """A validation inside `run_inline` has exceeded its budget. It has changed nothing."""
+    """A validation inside `run_inline` has taken too many steps. It has changed nothing."""
 
 
 def run_inline(validate: Callable[..., T], *arguments: object) -> T:
-    """Calls `validate` with a budget of some tens of milliseconds. Raises: TooSlowForInline."""
+    """Calls `validate` with IS_INLINE set to true. Raises: TooSlowForInline."""
     token = IS_INLINE.set(True)
     try:
         return validate(*arguments)

@@ -1,6 +1,7 @@
 """Pauses containers with the cgroup freezer, which their programs cannot notice.
 
-`copier/pause.py` pauses the pods of a PersistentVolume briefly, to get a consistent copy of the volume.
+Orchestra can copy a PersistentVolume that is in use. To get a consistent copy, `copier/pause.py` briefly
+pauses the containers that use the volume.
 
 A container's *freezer file* is `freezer.state` in its cgroup with cgroup v1, and `cgroup.freeze` with v2. The
 node has one lock file, which serializes pauses. That file also lists the freezer files of the running pause,
@@ -21,8 +22,8 @@ from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 
 LOCK_FILE: Final = "pause.lock"
 _V1_FREEZER_FILE: Final = "freezer.state"
-# Matches the path of a container's own cgroup, .../orchestra-NODE/POD/CONTAINER, without any child cgroups
-# that its programs have created. The regular expression is compiled at its first use.
+# Matches a container's cgroup, .../orchestra-NODE/POD/CONTAINER, at the start of a path. NODE is a number in
+# hexadecimal. The path is longer if the container's programs have created cgroups of their own.
 _CONTAINER_CGROUP: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 
@@ -30,7 +31,7 @@ def freezer_file_of(pid: int) -> str:
     """Returns the freezer file of a process's container, or "" if it has none that we may write."""
     # The path of the process's cgroup, by controller.
     groups = cgroupfs.groups_of(f"/proc/{pid}")
-    # `mount_root` is the cgroup that is mounted at `mount_point`.
+    # A mount may show only a subtree of the cgroup hierarchy. `mount_root` is the path of that subtree.
     for controller, mount_point, mount_root in cgroupfs.mounts("/proc/self"):
         # The controller "" is the unified hierarchy of cgroup v2.
         if controller not in ("freezer", ""):

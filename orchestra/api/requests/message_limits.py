@@ -1,4 +1,6 @@
-"""Rejects a gRPC request with too many values before it is parsed, in Orchestra's API and in etcd's API.
+"""Rejects a gRPC request with too many values before it is parsed.
+
+This protects Orchestra's own gRPC API, and the etcd-compatible API that Orchestra also serves.
 
 A value is one field or list element, at any depth. Two bytes can encode an empty message, which takes
 hundreds of bytes once it is parsed. So parsing a request of 4 MiB could take a gigabyte, and pause the event
@@ -18,10 +20,9 @@ from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec.wire import count_values
 
-# The default limit. Each kind of API object also has its own limit, which is checked later. This one is above
-# all of those, so that an object that is only somewhat too large gets the error with its kind's limit.
+# The default limit. After parsing, each kind of API object is checked against a lower limit of its own.
 OBJECT_VALUES_MAX: Final = 300_000
-# A transaction of etcd's API that is not nested has fewer than 4,000 values.
+# The limit for etcd's API. An etcd Txn request has fewer than 4,000 values, unless it contains other Txns.
 ETCD_VALUES_MAX: Final = 10_000
 # A shorter request is parsed in a few milliseconds, whatever it holds.
 _SHORT_BYTES: Final = 32 << 10
@@ -29,9 +30,8 @@ _SHORT_BYTES: Final = 32 << 10
 _FEW_VALUES: Final = 1000
 # The messages of a stream are counted on the event loop, so they have a lower limit.
 _STREAMED_VALUES_MAX: Final = 10_000
-# The gRPC services whose streams have no limit. The nodes' agents call "Agents" with large batches of
-# statuses, and other masters relay these batches. Both kinds of caller are authorized before their first
-# message is read.
+# The gRPC services whose streams have no limit. "Agents" receives large batches of statuses from the node
+# agents (Orchestra's kubelets). Its callers are authorized before their first message is read.
 _UNLIMITED_STREAMS: Final = ("Agents",)
 
 
@@ -55,7 +55,7 @@ def with_value_limit(
     if method.streams_requests and descriptor.containing_service.name in _UNLIMITED_STREAMS:
         return method
     message = descriptor.input_type
-    # `method.decode` parses a request. It is None for methods that take encoded requests and parse later.
+    # `method.decode` parses a request. It is None if the method's handler takes the raw bytes.
     decode = method.decode or bytes
     # A value takes two bytes at least.
     short_bytes = min(_SHORT_BYTES, 2 * values_max)
@@ -72,6 +72,7 @@ def with_value_limit(
         if await _has_more_values_async(message, data, values_max):
             if refusal is not None:
                 await context.abort(*refusal)
+            # Unlike `context.abort`, `abort` takes an API error and converts it to a gRPC status. Both raise.
             await abort(context, too_many_values("the request", values_max))
         try:
             request = decode(data)
@@ -94,6 +95,7 @@ async def _has_more_values_async(message: Descriptor, data: bytes, limit: int) -
     # Most long requests are a few long strings, and need no thread.
     if not _has_more_values(message, data, _FEW_VALUES):
         return False
+    # Calls with the same `queue_name` run one at a time.
     return await compute_in_thread(partial(_has_more_values, message, data, limit), queue_name="counting")
 
 

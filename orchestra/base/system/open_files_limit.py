@@ -1,8 +1,8 @@
-"""Raises RLIMIT_NOFILE, for processes that hold many connections or files."""
+"""Increases RLIMIT_NOFILE, for processes that hold many connections or files."""
 
 import contextlib
 
-# The hard limit of macOS is infinite, and it refuses a soft one above this. Source: its setrlimit(2).
+# On macOS the hard limit is infinite, but a soft limit above this value is refused. Source: its setrlimit(2).
 _OPEN_MAX = 10_240
 
 

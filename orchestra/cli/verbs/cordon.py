@@ -26,7 +26,7 @@ async def find_nodes(session: Session, verb: str) -> "FoundObjects[core.Node]":
     if not session.arguments and not session.options.selector:
         raise UsageError(f"one or more nodes must be specified: {verb} NODE")
     names = [name.removeprefix("node/").removeprefix("nodes/") for name in session.arguments]
-    # `find` reads the objects that the session's arguments name, written as for `kubectl get`.
+    # `find` interprets `session.arguments` like the arguments of `kubectl get`, such as `nodes n1 n2`.
     session.arguments = ["nodes", *names]
     return cast("FoundObjects[core.Node]", await find(session))
 
@@ -43,7 +43,7 @@ async def set_unschedulable(
     if not changes.is_client_dry_run:
         patch = {"spec": {"unschedulable": True if unschedulable else None}}
         updated = await session.client.patch(
-            NODE, "", node.metadata.name, patch, dry_run=changes.is_server_dry_run
+            NODE, namespace="", name=node.metadata.name, patch=patch, dry_run=changes.is_server_dry_run
         )
     changes.report(updated, outcome)
 
@@ -62,16 +62,16 @@ def _make_handler(verb_name: str, unschedulable: bool) -> Callable[[Session], Co
 
 
 def _make_command(verb_name: str, unschedulable: bool) -> Command:
-    # The arguments are the name, the summary, the usage line, the flags, an example, and the handler.
     return Command(
-        verb_name,
-        f"Mark nodes as {'un' if unschedulable else ''}schedulable. Pods that already run on them stay.",
-        "NODE... [options]",
-        (DRY_RUN, SELECTOR),
-        f"orchestra {verb_name} n1",
-        _make_handler(verb_name, unschedulable),
+        name=verb_name,
+        summary=f"Mark nodes as {'un' if unschedulable else ''}schedulable. "
+        "Pods that already run on them stay.",
+        usage="NODE... [options]",
+        flags=(DRY_RUN, SELECTOR),
+        examples=f"orchestra {verb_name} n1",
+        run=_make_handler(verb_name, unschedulable),
     )
 
 
-# `main.py` looks the commands up under this name.
+# `main.py` imports this module and reads `COMMANDS`.
 COMMANDS = (_make_command("cordon", unschedulable=True), _make_command("uncordon", unschedulable=False))

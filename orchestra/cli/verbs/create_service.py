@@ -40,7 +40,8 @@ async def _create_service(service_type: str, session: Session) -> int:
     """Returns the exit code. `session` is this run of the command line, with its arguments and its client."""
     options = session.options
     name = session.single_argument("NAME")
-    # Each of --clusterip and --node-port exists for only one type of Service.
+    # `getattr` is needed because only `create service clusterip` has --clusterip, and only `create service
+    # nodeport` has --node-port.
     is_headless = getattr(options, "clusterip", "") == "None"
     if not options.tcp and not is_headless and service_type != "ExternalName":
         raise UsageError("at least one tcp port specifier must be provided")
@@ -55,7 +56,7 @@ async def _create_service(service_type: str, session: Session) -> int:
         if not options.external_name:
             raise UsageError("--external-name is required: the DNS name that the service is an alias of")
         service.spec.externalName = options.external_name
-    # `create` sends the Service and prints a line about it. `finish` prints the object if -o asks for that.
+    # `create` sends the Service to the API, and reports that. With -o, `finish` prints the Service instead.
     changes = ChangePrinter(session)
     await changes.create(service)
     changes.finish()
@@ -65,7 +66,7 @@ async def _create_service(service_type: str, session: Session) -> int:
 _FLAGS = (
     DRY_RUN,
     OUTPUT,
-    MANAGED_FIELDS,
+    MANAGED_FIELDS,  # --show-managed-fields
     FIELD_MANAGER,
     VALIDATE,
     Flag(

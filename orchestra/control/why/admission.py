@@ -5,9 +5,9 @@ changes where a pod fits: it adds default requests, tolerations and a priority. 
 asks the API for a dry run. Otherwise it applies the built-in admission plugins locally. A *draft* is such a
 pod, built from a template or a manifest. The *manifests* are the objects of `why -f`, not applied yet.
 
-The `ClusterReader` lists objects through `access.client`, the user's API client: `stored` returns those in
-the cluster, and `with_manifests` adds the manifests that are new. If the user may not list a kind, `stored`
-is empty, and `may_list` is false from then on. `note` adds a caveat to the answer.
+A `ClusterReader` lists objects with the user's API client, `access.client`. Its method `stored` returns the
+objects in the cluster, and `with_manifests` adds the manifests that are new. If the API refuses to list a
+kind, `stored` returns no objects, and `may_list(kind)` becomes false. `note` adds a caveat to the output.
 
 `prepare_create` returns an object as a create would store it: with a name and a uid, and without fields that
 only the server may set. A kind's `message` is its protobuf class.
@@ -40,6 +40,7 @@ def is_denied(error: ApiError) -> bool:
 
 def validate_locally(obj: ObjectT) -> ObjectT:
     """Defaults and validates a new object as the API would, without sending a request. Raises: Invalid."""
+    # The time, the uid and the suffix for a generateName are placeholders, since nothing is stored.
     prepared = prepare_create(
         with_defaults(obj), now_ns=0, uid=f"new/{kinds.name_of(obj)}", name_suffix="xxxxx"
     )
@@ -72,22 +73,24 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
             elif isinstance(error, NotFound):
                 reader.note(_NO_DRY_RUN.format(error.message))
             elif "exceeded quota" not in error.message:
-                # "exceeded quota" is no refusal here, because a rollout frees quota as it deletes old pods.
-                # The scheduling simulation takes that into account when it checks the quotas itself.
+                # A quota error is not reported here. The dry run counts the old pods that a rollout would
+                # delete first, so the scheduling simulation checks the quotas itself.
                 refusal = error.message.split(" is forbidden: ", 1)[-1]
     try:
         await _admit_locally(reader, pod)
     except Forbidden as error:
         refusal = refusal or error.message.split(" is forbidden: ", 1)[-1]
     ranges = await reader.with_manifests(kinds.LIMIT_RANGE, metadata.namespace)
+    # `with_defaults` applies the API's field defaults, and `limit_ranges.with_defaults` the LimitRanges'
+    # default requests and limits.
     pod = limit_ranges.with_defaults(with_defaults(pod), [with_defaults(each) for each in ranges])
     return prepare_create(pod, now_ns=0, uid="", name_suffix=""), refusal
 
 
 async def _unapplied_dependency(reader: ClusterReader, pod: core.Pod) -> str:
-    """Returns a message if admission needs one of the manifests' objects, which a dry run would not see.
+    """Returns a message such as "namespace/shop is not applied yet", or "" if a dry run can be used.
 
-    Otherwise it returns "".
+    A dry run would be wrong if the pod's admission depends on an object that exists only in the manifests.
     """
     spec = pod.spec
     namespace = pod.metadata.namespace
@@ -121,6 +124,8 @@ async def _admit_locally(reader: ClusterReader, pod: core.Pod) -> None:
     priority_class = (
         (classes | priorities.SYSTEM_CLASSES).get(name) if name else priorities.default_of(classes.values())
     )
+    # Given None for a class that the pod names, both `admit` functions reject the pod. So they are skipped if
+    # the class may exist although the user cannot list it.
     if priority_class is not None or reader.may_list(kinds.PRIORITY_CLASS):
         priorities.admit(pod, priority_class)
     elif name:

@@ -1,7 +1,8 @@
 """The progress display of the `orchestra fleet` commands, which set up many hosts at once over SSH.
 
 On a terminal, each host has a "live" line at the bottom, which shows its current step and is redrawn in
-place. Otherwise, each step is printed as a new line. Notes and other messages are always permanent.
+place. Otherwise, each step is printed as a new line. The output of `show_note` and `print_line` is
+"permanent": it appears above the live lines, and is never erased.
 """
 
 import shutil
@@ -53,7 +54,7 @@ class FleetProgress:
     def paused(self) -> Iterator[None]:
         """Removes the live lines for the block, so that a question can be asked on the terminal."""
         self._is_paused = True
-        self._write("")
+        self._write(permanent="")
         try:
             yield
         finally:

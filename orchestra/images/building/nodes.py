@@ -2,8 +2,11 @@
 
 `orchestra push` builds a container image, and uploads it to the cluster. A kind of node (`NodeTarget`) is a
 platform with the versions of Python and of the C library, such as "3.11" and "glibc-2.36". These matter
-because an image without a base image runs on top of the node's own files. A `NodeTarget` can also describe
-what an image needs, and a node `satisfies` it if it has that Python and that C library.
+because Orchestra, unlike Kubernetes, can run an image that has only an application and no base image. Its
+container sees the node's file system, and uses the Python and the C library that are installed there.
+
+A `NodeTarget` can also describe what an image needs. A node `satisfies` that if it has the same version of
+Python, and the same or a newer version of the C library.
 
 An `ImageTree` is an OCI manifest with its blobs, or an OCI index with its `images`.
 """
@@ -79,8 +82,9 @@ def targets_for(
 ) -> list[NodeTarget]:
     """Returns the kinds of nodes on these platforms, each with the oldest C library among its nodes.
 
-    `python` overrides the nodes' own versions. Nodes that run Orchestra 0.4.0 report no Python version, and
-    run the first image for their platform in an index. So a kind without a Python version is sorted first.
+    `python` overrides the nodes' own versions. A kind without a Python version is sorted first, for the sake
+    of nodes that still run the earlier release, Orchestra 0.4.0. They report no Python version, and always
+    pick the first image for their platform from an index.
 
     Raises: BuildError.
     """
@@ -103,12 +107,12 @@ def targets_for(
 
 
 async def warnings_of(
-    image: ImageTree, nodes: Sequence[TargetNode], also_needed: NodeTarget | None = None
+    image: ImageTree, nodes: Sequence[TargetNode], undeclared_needs: NodeTarget | None = None
 ) -> list[str]:
     """Returns a warning for each kind of node that cannot run an image.
 
-    `also_needed` is a Python version or C library that the image needs, although its index does not say so.
-    Nodes whose reported versions do not satisfy it get a warning too, but will still try to run the image.
+    `undeclared_needs` is a Python version or C library that the image needs, but that its index does not
+    record. A node that lacks it cannot tell, and so starts the image anyway. It is named in a warning too.
 
     Raises: OrchestraError, OSError.
     """
@@ -117,7 +121,7 @@ async def warnings_of(
     for node in nodes:
         kinds[node.target, node.has_namespaces].append(node)
     for alike in kinds.values():
-        if reason := await _incompatibility(image, alike[0], also_needed):
+        if reason := await _incompatibility(image, alike[0], undeclared_needs):
             nodes_by_reason[reason] += alike
     descriptions = [f"{names_of(some)} ({reason})" for reason, some in nodes_by_reason.items()]
     if descriptions and sum(map(len, nodes_by_reason.values())) == len(nodes):
@@ -128,7 +132,7 @@ async def warnings_of(
     ]
 
 
-async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: NodeTarget | None) -> str:
+async def _incompatibility(image: ImageTree, node: TargetNode, undeclared_needs: NodeTarget | None) -> str:
     """Returns "" if a node can run an image. Otherwise returns the node's properties that prevent it."""
     own = node.target
     try:
@@ -140,8 +144,8 @@ async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: Node
             {labels.LIBC, labels.PYTHON} & set(each.descriptor.annotations) for each in image.images
         )
         return str(own if needs_libc_or_python else own.platform)
-    if also_needed and not own.satisfies(
-        also_needed._replace(platform=chosen.descriptor.platform or own.platform)
+    if undeclared_needs and not own.satisfies(
+        undeclared_needs._replace(platform=chosen.descriptor.platform or own.platform)
     ):
         return str(own)
     try:
@@ -151,14 +155,11 @@ async def _incompatibility(image: ImageTree, node: TargetNode, also_needed: Node
         return ""
     # `member` reads a field of a JSON object, and checks its type.
     architecture = platform_of(member(config, "architecture", str)).architecture
-    if architecture not in (
-        "",
-        "unknown",
-        # `kernel` is the kernel's platform, which may be 64-bit although the node's programs are 32-bit.
-        *(each.architecture for each in own.kernel.compatible_platforms()),
-    ):
+    # The kernel's platform counts here, because it may be 64-bit although the node's programs are 32-bit.
+    runnable_architectures = [each.architecture for each in own.kernel.compatible_platforms()]
+    if architecture not in ("", "unknown", *runnable_architectures):
         return str(own.platform)
-    # The label BASE has the value NODE if the image runs on top of the node's own files.
+    # An image without a base image has the label BASE with the value NODE.
     has_base = string_map(member(config, "config", dict), "Labels").get(labels.BASE) != labels.NODE
     if has_base and not node.has_namespaces:
         return "no namespaces, which an image with a base needs"

@@ -1,7 +1,7 @@
 """Merges the Prometheus metrics of a master's processes into one response for /metrics.
 
-A master is a control plane server. Only one that runs as several processes uses this module, in whichever
-process receives the scrape.
+A master is a control plane server. It can run as a single process or as several. In the second case, the
+process that receives a scrape uses this module.
 """
 
 from collections.abc import Mapping
@@ -11,9 +11,9 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.master.processes.shared_state import CONTROLLERS, STORE
 
 # Metrics that describe the whole master are taken from one process. This maps a prefix of their names to that
-# process: STORE is the parent process, which has the store, and CONTROLLERS is its child that runs the
-# controllers and the scheduler. The first matching prefix counts. If that process has not reported the
-# metric, it is taken from the first process that has.
+# process: STORE is the parent process, which runs the key-value store (Orchestra's etcd), and CONTROLLERS is
+# its child that runs the controllers and the scheduler. The first matching prefix counts. If that process has
+# not reported the metric, it is taken from the first process that has.
 _SOURCE_PROCESS_BY_PREFIX: Final = {
     "orchestra_store_unavailable": CONTROLLERS,
     "orchestra_store_": STORE,

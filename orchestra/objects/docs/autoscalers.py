@@ -2,6 +2,8 @@
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
 (an API type) and then a field name. The field name "" describes the message itself.
+
+A "recommendation" is the number of replicas that the autoscaler computes from the metrics at one time.
 """
 
 AUTOSCALER_DOCS = {
@@ -149,6 +151,8 @@ AUTOSCALER_DOCS = {
     },
 }
 
+# autoscaling/v1 has a field only for a CPU target. It shows the other metrics of autoscaling/v2 as JSON in
+# the object's annotations.
 AUTOSCALER_V1_DOCS = {
     "HorizontalPodAutoscaler": {
         "": "Scales a workload automatically, according to its CPU usage. In this version, other metrics are "

@@ -64,8 +64,8 @@ class Resource:
 
     # The deprecation warning that every request for this form gets, or "".
     warning = ""
-    # A number for use in cache keys. Each custom form gets a new one when it is built, so that cached results
-    # are not reused after its CustomResourceDefinition has changed. It is 0 for a built-in form.
+    # Identifies this instance in the keys of caches. A changed CustomResourceDefinition gets new instances
+    # with new numbers, so results that were cached for the old definition are not reused. 0 if built in.
     serial = 0
     # A custom kind's `selectableFields`: what field selectors support besides the name and the namespace.
     selectable: tuple[str, ...] = ()
@@ -120,24 +120,24 @@ class Resource:
 
     @property
     def is_slow_to_load(self) -> bool:
-        """Whether a large custom schema has yet to be compiled, which the next decode or write will do.
+        """Whether this is a custom form with a large OpenAPI schema that has not been compiled yet.
 
-        Callers then do that work in a thread, so that it does not block the event loop.
+        The next decode or write compiles it, so callers run that in a thread, off the event loop.
         """
         return False
 
     def adopt(self, obj: ObjectT) -> ObjectT:
-        """Marks a just decoded `obj` as being of this form, in place, and returns it.
+        """Fills in the type information of a freshly decoded object, in place, and returns the object.
 
-        A built-in form has nothing to do. All custom kinds share one protobuf class, so a custom form sets
-        the object's apiVersion, kind, plural and scope.
+        This has nothing to do with owner references. For a built-in kind the protobuf class tells the type,
+        so nothing is done. All custom kinds share one class, so their forms set apiVersion, kind and so on.
         """
         return obj
 
     def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
-        """Raises Invalid for content that server-side apply rejects, although an update accepts it.
+        """Raises Invalid if the manifest of a server-side apply has a null that the schema forbids.
 
-        `obj` is the result of applying `config`. Only custom forms have such rules.
+        `config` is the manifest, and `obj` the result of applying it. Only custom forms check this.
         """
 
     def from_stored(self, obj: ApiObject) -> ApiObject:
@@ -157,8 +157,8 @@ class Resource:
 
 
 VIEWS = (
-    Resource(EVENT, "events.k8s.io/v1", "events"),
-    Resource(HORIZONTAL_POD_AUTOSCALER, "autoscaling/v1", "autoscaling_v1"),
+    Resource(EVENT, "events.k8s.io/v1", view="events"),
+    Resource(HORIZONTAL_POD_AUTOSCALER, "autoscaling/v1", view="autoscaling_v1"),
 )
 
 
@@ -185,7 +185,8 @@ def view_named(word: str) -> Resource | None:
     """Returns the built-in view that a user means by `hpa.v1.autoscaling` or `events.events.k8s.io`."""
     name, _, qualifier = word.lower().partition(".")
     for resource in VIEWS:
-        # Without a version, the group identifies the view only if the stored kind is in another group.
+        # `events.events.k8s.io` names the view, since the stored Events are in the core group. But
+        # `hpa.autoscaling` names the stored kind, which is in that group too.
         is_own_group = qualifier == resource.group != resource.stored.group
         if name in (resource.plural, resource.singular, *resource.short_names) and (
             is_own_group or qualifier == f"{resource.version}.{resource.group}"

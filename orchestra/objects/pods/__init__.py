@@ -1,6 +1,6 @@
-"""Pure helpers that interpret pods, shared by the masters, the scheduler, the agents and the command line.
+"""Pure helpers that interpret pods, shared by the control plane, the node agents and the command line.
 
-Each module covers one aspect, such as `resources.py` or `qos.py`. Node agents import them, and to start
-quickly they do not load `orchestra.objects.kinds`, the list of all API kinds. So only `admission/`, which
-agents do not use, may import that package.
+Each module covers one aspect, such as `resources.py` or `qos.py`. These modules must not import
+`orchestra.objects.kinds`, the list of all API kinds, because that would slow down the start of a node agent
+(Orchestra's kubelet). The subpackage `admission/` is exempt, since node agents do not use it.
 """

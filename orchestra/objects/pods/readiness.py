@@ -9,7 +9,7 @@ from orchestra.pb import core
 
 # The reason with which the master sets a pod's Ready condition to False when it loses contact with the node.
 NODE_NOT_READY: Final = "NodeNotReady"
-# The pod conditions that the node's agent writes. It only reads the others, such as those of readiness gates.
+# The types of pod conditions that the node's agent writes. Those of readiness gates are not among them.
 AGENT_CONDITIONS: Final = (
     "PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodRestartInPlace",
     "PodResizePending", "PodResizeInProgress", "DisruptionTarget",
@@ -26,7 +26,10 @@ def is_ready(obj: core.Pod | core.Node) -> bool:
 
 
 def is_marked_node_lost(pod: core.Pod) -> bool:
-    """Whether the master marked the pod not ready on losing its node, with no report by the agent since."""
+    """Whether the master has set the pod's Ready condition to False because it lost contact with the node.
+
+    The agent's next status report for the pod replaces that condition.
+    """
     return any(c.type == "Ready" and c.reason == NODE_NOT_READY for c in pod.status.conditions)
 
 

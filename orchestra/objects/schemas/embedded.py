@@ -1,7 +1,7 @@
 """Checks the apiVersion, kind and metadata of a Kubernetes object that is embedded in a custom resource.
 
-A schema marks such a value with `x-kubernetes-embedded-resource`, for example a template of a Pod. Pruning
-calls `read_metadata`, and validation calls `embedded_violations`.
+A schema marks such a value with `x-kubernetes-embedded-resource`, for example a template of a Pod. The code
+that prunes unknown fields calls `read_metadata`, and schema validation calls `embedded_violations`.
 """
 
 from typing import Any, Final
@@ -35,7 +35,7 @@ def read_metadata(value: Any, *, strict: bool) -> tuple[dict[str, Any], tuple[Fi
 def embedded_violations(value: dict[str, Any]) -> list[Violation]:
     """Validates the apiVersion, kind and metadata. The paths are relative to the embedded object."""
     errors = FieldErrors()
-    for key, check in (("apiVersion", _api_version_problem), ("kind", kind_name_problem)):
+    for key, problem_of in (("apiVersion", _api_version_problem), ("kind", kind_name_problem)):
         if key not in value:
             errors.required(key)
         elif not isinstance(value[key], str):
@@ -43,12 +43,11 @@ def embedded_violations(value: dict[str, Any]) -> list[Violation]:
         elif not value[key]:
             errors.invalid(key, "", "must not be empty")
         else:
-            # This records an error if the function returns a message for the value.
-            errors.check(key, value[key], check)
+            # `problem_of` returns an error message or None, and `errors.check` records the message.
+            errors.check(key, value[key], problem_of)
     if value.get("metadata"):
         decoded = decode(meta.ObjectMeta, value["metadata"], strict=False)
-        # The argument is the prefix of the violation's path.
-        errors.violations.extend(problem.violation("metadata") for problem in decoded.problems)
+        errors.violations.extend(problem.violation(prefix="metadata") for problem in decoded.problems)
         _validate_metadata(errors, decoded.message)
     return errors.violations
 

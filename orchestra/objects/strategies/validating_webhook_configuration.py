@@ -27,7 +27,7 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
     """The rules that validating and mutating webhooks share."""
 
     update_requires_resource_version = True
-    # The object's metadata.generation counts its changes, although it has no spec.
+    # The API server increments metadata.generation when the object changes, although it has no spec.
     has_generation = True
     columns = ("NAME", "WEBHOOKS", "AGE")
     # The descriptions of the fields, for `explain` and OpenAPI.
@@ -35,10 +35,12 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
 
     def set_defaults(self, obj: _ConfigurationT) -> None:
         for hook in obj.webhooks:
-            # Both helpers set a field only if it is absent: the first a string, the second an integer.
+            # `default_if_unset` and `set_if_absent` do the same, for a string and for an integer field.
             webhooks.default_if_unset(hook, "failurePolicy", "Fail")
             set_if_absent(hook, "timeoutSeconds", 10)
+            # This defaults matchPolicy, namespaceSelector, objectSelector and the scope of each rule.
             webhooks.set_match_defaults(hook, hook.rules)
+            # This defaults the port of `clientConfig.service`.
             webhooks.set_client_defaults(hook.clientConfig)
 
     def validate(self, errors: FieldErrors, obj: _ConfigurationT) -> None:

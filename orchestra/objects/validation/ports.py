@@ -1,7 +1,7 @@
 """Validates port numbers and references to ports, for pods, Services, endpoints and network policies.
 
-`names.port_number` and `names.port_name` return an error message, or None for a valid value. `errors.check`
-calls such a function, and records its message.
+The functions `port_number` and `port_name` of the module `names` return an error message, or None for a valid
+value. `errors.check` calls such a function, and records its message.
 """
 
 from orchestra.objects import intstr, names
@@ -20,8 +20,8 @@ def validate_port_number(errors: FieldErrors, path: str, number: int) -> None:
 
 def validate_port_reference(errors: FieldErrors, port: meta.IntOrString, path: str) -> None:
     """Checks a reference to a container's port, by number or by name."""
-    value = intstr.value_of(port)
-    if isinstance(value, str):
-        errors.check(path, value, names.port_name)
+    number_or_name = intstr.value_of(port)
+    if isinstance(number_or_name, str):
+        errors.check(path, number_or_name, names.port_name)
     else:
-        validate_port_number(errors, path, value)
+        validate_port_number(errors, path, number_or_name)

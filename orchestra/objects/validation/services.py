@@ -2,15 +2,16 @@
 
 Source: Kubernetes' validateService, ValidateLoadBalancerStatus and GetWarningsForService.
 
-A *lenient* error rejects only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API
-succeed with a warning, because Orchestra 0.4.0 accepted such objects.
+An error that is added through `errors.lenient` rejects only writes through Kubernetes' REST API. Writes
+through Orchestra's own gRPC API succeed with a warning, because the earlier release 0.4.0 accepted them.
 
-`with_kubernetes_*` gives the path or reason that Kubernetes reports for an error, where ours differs. A
-`*_problem` function, like each function of `names`, returns an error message for an invalid text.
-`errors.check` records that message, and returns whether the text is valid.
+Functions such as `ip_problem` and `names.dns_label` return an error message for an invalid text.
+`errors.check` calls such a function, records its message, and returns whether the text is valid.
+`errors.one_of` checks a value against the supported ones, and also accepts "" unless `optional=False`. The
+variants `*_if_set` take a parent's path, the parent and a field name, and skip a field that is unset.
 
-A `Violation` is a field path with a message. A `WarningWithoutPath` has a path too, but only its message is
-printed. The command line uses the path to show which line of the user's YAML file the warning is about.
+A `Violation` is a field path with a message, and is printed with both. A `WarningWithoutPath` is printed
+without its path, which only serves to find the line in the user's YAML file.
 """
 
 from collections.abc import Iterator
@@ -70,7 +71,7 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
     errors.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
     if spec.externalTrafficPolicy and not is_external(spec):
         why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
-        # Only a Service of another type than ClusterIP, such as ExternalName, gets here with externalIPs.
+        # With externalIPs the error is only lenient, for compatibility with release 0.4.0.
         policy_errors = errors.lenient if spec.externalIPs else errors
         policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
@@ -82,7 +83,7 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
 
 def _validate_load_balancer(errors: FieldErrors, spec: core.ServiceSpec) -> None:
     errors.check_if_set("spec", spec, "loadBalancerClass", names.qualified_name)
-    # Kubernetes spells this one field with a capital letter in its errors.
+    # Errors that REST clients get spell this one field with a capital letter, as Kubernetes' errors do.
     errors = errors.with_kubernetes_path("spec.loadBalancerSourceRanges", "spec.LoadBalancerSourceRanges")
     for index, block in enumerate(spec.loadBalancerSourceRanges):
         errors.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
@@ -219,6 +220,7 @@ def service_warnings(service: core.Service) -> Iterator[Violation]:
                 yield WarningWithoutPath(
                     f"spec.{field[0].lower()}{field[1:]}", f"spec.{field} is ignored for headless services"
                 )
+    # `ip_warnings` and `cidr_warnings` warn of values that are valid, but ambiguous or not canonical.
     for field in ("clusterIPs", "externalIPs"):
         for index, address in enumerate(getattr(spec, field)):
             yield from ip_warnings(address, f"spec.{field}[{index}]")

@@ -1,6 +1,6 @@
 """Serves the stored Events of the core group as events.k8s.io/v1.
 
-That API version (the view) has other names for some fields, and stricter validation.
+That API version is called a view of the stored Events. It renames some fields, and validates more strictly.
 
 `same` compares two messages as Kubernetes would, for example without telling an unset string from an empty
 one. `is_unset` is true for a time that is empty or Go's zero time.
@@ -38,9 +38,10 @@ class EventsView(View[core.Event, events.Event]):
     """Converts and validates Events for events.k8s.io/v1.
 
     That API requires an eventTime, which events written through the core group usually lack. Kubernetes
-    serves it as null, and its Python client then rejects the whole list. So an event that has no eventTime,
-    and also lacks `action` or `reportingInstance`, is served with the time of its first occurrence as its
-    eventTime. That value is dropped again when the event is written back.
+    serves it as null, and Kubernetes' Python client then rejects the whole list. So this view serves the time
+    of the first occurrence in place of a missing eventTime, and drops it again when the event is written
+    back. It does so only for *legacy* events, those that lack `action` or `reportingInstance`. An event with
+    a real eventTime must have both fields, so the substitute is never mistaken for a real one.
     """
 
     # The view's protobuf message, and the descriptions of its fields for `explain` and OpenAPI.
@@ -75,7 +76,7 @@ class EventsView(View[core.Event, events.Event]):
         errors = FieldErrors()
         if new.HasField("series") and (old is None or not same(new.series, old.series)):
             if new.series.count < 2:
-                errors.invalid("series.count", "", "should be at least 2")
+                errors.invalid("series.count", value="", detail="should be at least 2")
             if is_unset(new.series.lastObservedTime):
                 errors.required("series.lastObservedTime")
         if old is None:
@@ -84,14 +85,12 @@ class EventsView(View[core.Event, events.Event]):
             for field in core.Event.DESCRIPTOR.fields_by_name:
                 if field not in _CHANGEABLE and not same(_only(new, field), _only(old, field)):
                     # Kubernetes' errors use the stored names of the fields, except for this one.
-                    errors.immutable(
-                        _SERVED_NAMES[field] if field == "reportingComponent" else field, getattr(new, field)
-                    )
+                    path = _SERVED_NAMES[field] if field == "reportingComponent" else field
+                    errors.immutable(path, value=getattr(new, field))
         return errors.violations
 
 
 def _is_legacy(event: core.Event) -> bool:
-    """Whether the event lacks `action` or `reportingInstance`, which are required if eventTime is set."""
     return not (event.action and event.reportingInstance)
 
 
@@ -118,7 +117,7 @@ def _validate_new(errors: FieldErrors, event: core.Event) -> None:
     if is_unset(event.eventTime):
         errors.required("eventTime")
     if event.type not in ("Normal", "Warning"):
-        errors.invalid("type", "", f"has invalid value: {event.type[:64]}")
+        errors.invalid("type", value="", detail=f"has invalid value: {event.type[:64]}")
     for field, is_set in (
         ("firstTimestamp", not is_unset(event.firstTimestamp)),
         ("lastTimestamp", not is_unset(event.lastTimestamp)),
@@ -126,7 +125,7 @@ def _validate_new(errors: FieldErrors, event: core.Event) -> None:
         ("source", event.source.component or event.source.host),
     ):
         if is_set:
-            errors.invalid(field, "", "needs to be unset")
+            errors.invalid(field, value="", detail="needs to be unset")
 
 
 VIEW = EventsView()

@@ -24,8 +24,8 @@ from orchestra.security.pki.keys import load_private
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, GuestProtocol
 
-# The tokens' issuer, and also an audience of the cluster's API. Masters that still run Orchestra 0.4.0 know
-# no other audience. CLUSTER_TLS_NAME is a fixed DNS name that is in the TLS certificate of every API server.
+# The tokens' issuer, and also an audience of the cluster's API. It is the only audience that the earlier
+# release, Orchestra 0.4.0, accepts. CLUSTER_TLS_NAME is a fixed DNS name in every master's TLS certificate.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. The first is kubeadm's default, which programs that were
 # written for Kubernetes expect.
@@ -50,12 +50,13 @@ class Claims(NamedTuple):
     expires_seconds: int
     pod: str = ""
     pod_uid: str = ""
-    # If a node requested the token for a pod: the ID of the credential with which that node authenticates.
-    # Revoking the node's credential revokes the token.
+    # Orchestra's own claim. If a node requested the token for a pod, this is the ID of the credential that
+    # the node uses to authenticate to masters. Revoking that credential also revokes the token.
     holder: str = ""
     secret: str = ""
     secret_uid: str = ""
-    # With `pod`, the pod's node, for information only. Without `pod`, the Node that the token is bound to.
+    # If `pod` is set, this is the pod's node, and does not affect the token's validity. Otherwise the token
+    # is valid only while this Node exists.
     node: str = ""
     node_uid: str = ""
     # The claim `jti`. If it is empty, `sign` generates one.
@@ -111,6 +112,7 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
     from joserfc.errors import JoseError
 
     def key_of(signed: "GuestProtocol") -> "ECKey":
+        # `GuestProtocol` is joserfc's type for the parsed token that it passes to this callback.
         # `keys` may be a protobuf map, in which `keys[…]` would create an entry for an unknown ID.
         return _json_web_key(keys.get(signed.headers()["kid"], b""))
 

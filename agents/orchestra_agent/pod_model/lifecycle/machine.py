@@ -6,14 +6,14 @@ are instructions. `container_machine.py` decides about single containers. This m
 order and about the whole pod.
 
 - A pod's `Stage` is OPENING while its volumes and its sandbox are prepared, and then RUNNING, or RESTARTING
-  while a RestartAllContainers rule is carried out. It ends through DRAINING (only after a deletion),
-  STOPPING, CLOSING while the sandbox is removed, and CLOSED.
+  after a container's `restartPolicyRules` have asked to restart all containers. It ends through DRAINING
+  (only after a deletion), STOPPING, CLOSING while the sandbox is removed, and CLOSED.
 - A `Phase` belongs to a container, which is "active" while it is starting, running or stopping.
 - A run is one start of a container. Events about a container carry the number of its run, so that a late
-  event about an earlier run is ignored. A timer of the whole pod has the container name "" and the run 0.
+  event about an earlier run is ignored.
 - A sidecar is `initialized` once it has started successfully. Only then may the containers after it start.
 - The class `Event` is an input of this machine. In contrast, the instruction `RecordEvent` records a
-  Kubernetes Event, for which the container name "" also means the whole pod.
+  Kubernetes Event.
 - A `plan` holds the settings from the manifest of a pod or a container.
 - A deleted pod is drained before it stops: it keeps running until the master (the control plane) confirms
   that no node routes new connections to it.
@@ -87,7 +87,7 @@ class PodMachine:
                 self._output.append(SetTimer(Timer.BACKOFF, container.plan.name, container.run, left_ns))
             elif container.is_stopping:
                 self._containers.set_grace_timer(container, now)
-                # In a deleted pod, a stopping container can stay ready, so its readiness probe must run.
+                # As under the kubelet, a deleted pod's container stays ready until its readiness probe fails.
                 if self._containers.keeps_readiness(container):
                     self._containers.start_probes(container, now)
                 if container.phase is Phase.PRE_STOP:
@@ -98,7 +98,7 @@ class PodMachine:
         if self.state.stage is Stage.OPENING:
             self._output.append(OpenSandbox())
         elif self.state.stage is Stage.DRAINING:
-            self._output.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS))
+            self._set_pod_timer(Timer.DRAIN, DRAIN_WAIT_NS)
         elif self.state.stage is Stage.CLOSING:
             self._output.append(CloseSandbox())
         self._set_deadline(now)
@@ -109,8 +109,8 @@ class PodMachine:
     def mark_containers_lost(self, now_ns: int, lost: UnknownExit = SPAWNER_LOST) -> None:
         """Marks all containers as ended, because the node has rebooted or its container runtime has died.
 
-        `lost` is the exit status to record for containers that were running. The default says that they were
-        killed with the spawner, the runtime's parent process of all containers.
+        `lost` is the exit code, signal, reason and message to record for containers that were running. The
+        default is for the death of the runtime's process (the "spawner"), which kills all containers.
 
         If the pod may run again, it restarts with a new sandbox and its first init container: its stage is
         then OPENING, and the caller must call `begin`. Otherwise the pod has ended, and the caller must call
@@ -121,7 +121,7 @@ class PodMachine:
             if container.is_active:
                 container.last_termination = container.termination or container.last_termination
                 container.termination = Termination(
-                    *lost, container.started_ns or now_ns, now_ns, container.run
+                    *lost, started_ns=container.started_ns or now_ns, finished_ns=now_ns, run=container.run
                 )
             container.phase = Phase.DONE
         if any(
@@ -132,8 +132,8 @@ class PodMachine:
         elif pod.stage is Stage.OPENING and not any(container.run for container in pod.containers):
             to_restart = pod.app_containers
         elif pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
-            # An app container that had not started yet counts as killed. With restart policy Never the pod
-            # then fails, because the results of its init containers are gone with the old sandbox.
+            # An app container that never ran has no exit code, so its restart policy is applied to the code
+            # for SIGKILL. With the policy Never it is not started in a new sandbox.
             to_restart = [
                 container
                 for container in pod.app_containers
@@ -180,6 +180,10 @@ class PodMachine:
         self._output.clear()
         return instructions
 
+    def _set_pod_timer(self, timer: Timer, after_ns: int) -> None:
+        """Sets a timer that belongs to the whole pod, and to no container."""
+        self._output.append(SetTimer(timer, container="", run=0, after_ns=after_ns))
+
     # -- start of the pod ----------------------------------------------------------------------------
 
     def _on_sandbox_opened(self, event: Event, now: Moment) -> None:
@@ -193,10 +197,10 @@ class PodMachine:
         if self.state.stage is Stage.OPENING:
             self.state.sandbox_error = event.message
             reason = "FailedMount" if event.waits_for_volume else "FailedCreatePodSandBox"
-            self._output.append(RecordEvent("Warning", reason, event.message, ""))
+            self._output.append(RecordEvent("Warning", reason, event.message, container=""))
             # If a volume is not ready, the worker waits for it and then continues `OpenSandbox` by itself.
             if not event.waits_for_volume:
-                self._output.append(SetTimer(Timer.POD_BACKOFF, "", 0, self.state.plan.backoff_initial_ns))
+                self._set_pod_timer(Timer.POD_BACKOFF, self.state.plan.backoff_initial_ns)
             self._output.append(ReportStatus())
 
     def _on_backoff_over(self, event: Event, now: Moment) -> None:
@@ -232,7 +236,7 @@ class PodMachine:
         for container in pod.app_containers:
             if container.phase is Phase.WAITING:
                 start(container, now)
-        # A pod is complete once every app container has ended permanently, or can never start.
+        # A pod is complete once every app container has ended and will not be restarted.
         if pod.is_complete:
             self._stop_all(now, pod.grace_ns)
 
@@ -257,7 +261,7 @@ class PodMachine:
             return
         wait_ns = pod.restart_at_ns - now.monotonic_ns
         if wait_ns > 0:
-            self._output.append(SetTimer(Timer.POD_BACKOFF, "", 0, wait_ns))
+            self._set_pod_timer(Timer.POD_BACKOFF, wait_ns)
             return
         pod.stage = Stage.RUNNING
         for container in (*pod.init_containers, *pod.app_containers):
@@ -280,17 +284,17 @@ class PodMachine:
             if takes_new_grace:
                 self._shorten_grace(event.grace_ns, now)
         elif pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
-            # Nodes route to a pod that the API shows as ready, even if it is no longer ready here.
+            # Services route by the pod's status in the API, which may still say Ready after a probe failed.
             was_ready = any(
                 container.ready or (event.is_ready_in_api and container.is_active)
                 for container in pod.app_containers
             )
             pod.stage = Stage.DRAINING
-            # `skip_drain` is set if no master is going to confirm, as when none is connected.
+            # `skip_drain` is set if no confirmation can come, as when the node is not connected to a master.
             # `extra_drain_ns` is the additional time that the confirmation needs in a large cluster.
             if was_ready and event.grace_ns and not event.skip_drain:
                 self._output.append(AwaitDrain())
-                self._output.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS + event.extra_drain_ns))
+                self._set_pod_timer(Timer.DRAIN, DRAIN_WAIT_NS + event.extra_drain_ns)
                 self._output.append(ReportStatus())
             else:
                 self._on_drained(event, now)
@@ -308,7 +312,8 @@ class PodMachine:
             if container.is_stopping:
                 container.grace_ends_ns = min(container.grace_ends_ns, pod.grace_ends_ns)
                 if not grace_ns:
-                    # In this phase the grace timer kills the container, without sending a stop signal first.
+                    # STOPPING means that the stop signal was sent. Setting it here skips that signal, so the
+                    # container gets SIGKILL as soon as the timer below fires.
                     container.phase = Phase.STOPPING
                 self._containers.set_grace_timer(container, now)
 
@@ -317,7 +322,7 @@ class PodMachine:
         if pod.plan.deadline_ns and pod.stage not in _ENDING_STAGES:
             left_ns = pod.plan.deadline_ns - (now.monotonic_ns - pod.start_monotonic_ns)
             one_ms = NS_PER_SECOND // 1000
-            self._output.append(SetTimer(Timer.DEADLINE, "", 0, max(one_ms, left_ns)))
+            self._set_pod_timer(Timer.DEADLINE, max(one_ms, left_ns))
 
     def _on_deadline_changed(self, event: DeadlineChanged, now: Moment) -> None:
         self.state.plan = replace(self.state.plan, deadline_ns=event.deadline_ns)
@@ -333,7 +338,7 @@ class PodMachine:
             pod.failure = (event.reason, event.message)
             # An exceeded deadline is not a warning, because the manifest has asked for it.
             event_type = "Normal" if event.reason == _DEADLINE_EXCEEDED else "Warning"
-            self._output.append(RecordEvent(event_type, event.reason, event.message, ""))
+            self._output.append(RecordEvent(event_type, event.reason, event.message, container=""))
             self._stop_all(now, pod.grace_ns if event.grace_ns is None else event.grace_ns)
             self._output.append(ReportStatus())
 
@@ -356,7 +361,8 @@ class PodMachine:
         """Signals sidecars in reverse order after the app containers have exited, then closes the sandbox."""
         pod = self.state
         for container in reversed(pod.init_containers):
-            # In this phase a sidecar waits for its stop signal until the containers that need it have exited.
+            # SIGNAL_QUEUED: the sidecar's stop signal is held back until `may_stop`, which is true once the
+            # containers that started after the sidecar have exited.
             if container.phase is Phase.SIGNAL_QUEUED and self._containers.may_stop(container):
                 self._containers.send_delayed_signal(container, now)
         if not any(container.is_active for container in pod.containers):

@@ -15,8 +15,8 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.pods.logs.records import TAG_OFFSET
 
-# How much of a log is read at a time. A chunk is sent to the client over gRPC, and fits into one of the
-# HTTP/2 frames of up to 256 KiB that Orchestra sends. Larger chunks are slower.
+# How much of a log is read at a time, and sent to the client in one gRPC message. Such a message fits into
+# one HTTP/2 frame, which Orchestra limits to 256 KiB.
 CHUNK_BYTES = 240 << 10
 # The most files of one run that are opened.
 _ROTATED_MAX = 100
@@ -42,8 +42,8 @@ def open_files(path: Path, newer_than: os.stat_result | None = None) -> list[int
 
     `path` is the newest file. The file that `newer_than` describes, and all older files, are omitted.
 
-    The files are opened from the newest to the oldest. A concurrent rotation moves files in the same
-    direction, so none is missed, and a file that is opened twice is recognized by its inode.
+    The files are opened in the order `N.log`, `N.log.1`, `N.log.2`. A concurrent rotation only renames a file
+    to a higher number, so none is missed. A file that is thus opened twice is recognized by its inode.
 
     Raises: LogFailure.
     """
@@ -80,7 +80,7 @@ def open_files(path: Path, newer_than: os.stat_result | None = None) -> list[int
 
 
 def end_of_records(fd: int) -> int:
-    """Returns the offset after the last complete record of a file. Another may be only partly written."""
+    """Returns the offset after a file's last complete record. A half-written record may follow it."""
     size = os.fstat(fd).st_size
     begin = max(0, size - CHUNK_BYTES)
     return begin + os.pread(fd, size - begin, begin).rfind(b"\n") + 1

@@ -1,7 +1,7 @@
-"""Lists the TCP sockets on which pods listen, so that the control plane can diagnose a wrong targetPort.
+"""Lists the TCP sockets on which pods listen, to detect a Service whose targetPort none of them matches.
 
-The control plane asks the node's agent for them with the RPC `Measure`, which otherwise reports resource
-usage. `metering.py` serves that RPC, and imports this module at the first such request. Source: sock_diag(7).
+The control plane asks the node agent (Orchestra's kubelet) for the list with the RPC `Measure`, which
+`metering.py` serves. Source: sock_diag(7).
 """
 
 import asyncio
@@ -38,16 +38,16 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
     """Returns the listening sockets of these pods. It leaves out the pods whose sockets cannot be read."""
     answers = []
     for uid in uids:
-        await asyncio.sleep(0)
-        # A worker is the object that runs one pod on this node. Its `title` is the pod's namespace/name.
+        await asyncio.sleep(0)  # Lets other tasks run between pods.
+        # The registry has a worker for each pod on this node, like the kubelet's pod workers.
         if (worker := pods.get(uid)) is None:
             continue
         try:
-            # The netlink socket was created in the pod's network namespace, so it lists the sockets there.
+            # This opens a netlink socket inside the pod's network namespace, so it lists the sockets there.
             with await worker.network.call_in_namespace(lambda: Netlink(SOCK_DIAG)) as diagnostics:
                 found = list(islice(listening(diagnostics), SOCKETS_MAX + 1))
         except (RuntimeFailure, OSError) as error:
-            # The pod has ended meanwhile, or the kernel has no socket diagnostics.
+            # The pod has ended meanwhile, or the kernel lacks sock_diag. `title` is the pod's namespace/name.
             log.debug("cannot see a pod's sockets", pod=worker.title, why=error)
             continue
         if len(found) <= SOCKETS_MAX:

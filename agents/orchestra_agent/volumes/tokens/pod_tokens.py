@@ -1,15 +1,16 @@
 """Fetches the ServiceAccount tokens of one pod from a master, writes their files, and renews them.
 
-The agent creates one `PodTokens` for each pod. It handles the automounted token, and the tokens of projected
-volumes. A pod never waits long for the automounted token: if no master answers, it starts with an empty file,
-which is filled later. A token is renewed after half of its lifetime, counted from the request on the node's
-boot-time clock, so a wrong wall clock does not matter. TOKEN_SECONDS is the default lifetime, and
-TOKEN_SECONDS_MIN the shortest.
+The node agent (Orchestra's kubelet) creates one `PodTokens` for each pod. It handles the automounted token,
+and the tokens of projected volumes. A pod never waits long for the automounted token: if no master answers,
+it starts with an empty file, which is filled later. A token is renewed when half of its lifetime has passed
+since it was requested. TOKEN_SECONDS is the default lifetime, and TOKEN_SECONDS_MIN the shortest.
 
-The *spawner* is the node's container runtime, a separate process with its own mount namespace. A *master* is
-a control plane server. The `NodeIdentity` has the node's credentials, and in `calls` a gRPC stub to a master.
-`NodeTokens` is shared by all pods. It has that `identity`, which is None on a node without masters, and in
-`pods` the `PodTokens` whose tokens are being renewed.
+A *master* is a control plane server. The *spawner* is the process that starts the node's containers. It
+normally has its own mount namespace, where it mounts a tmpfs for the automounted token. An *open cluster* is
+one that runs without TLS and authentication.
+
+`NodeTokens` is shared by all pods. Its `pods` are the `PodTokens` whose tokens are being renewed. Its
+`identity` has the node's credentials, or is None if the agent runs without a control plane, as in tests.
 """
 
 import asyncio
@@ -51,10 +52,12 @@ _RETRY_MS: Final = (500, 30_000)
 class PodTokens:
     """Fetches and renews the ServiceAccount tokens of one pod.
 
-    `changed` is called when the tokens of projected volumes have changed, and `warn` records an Event.
-    `spawner_root` is the path prefix through which the agent sees the spawner's mounts. It is "" if the
-    spawner has no mount namespace of its own, and so cannot mount a tmpfs for the token. `masters` translates
-    the masters' addresses as the agent uses them into addresses that the pod can reach.
+    changed: called when the tokens of projected volumes have changed.
+    warn: records a warning Event for the pod.
+    spawner_root: the prefix that turns a path in the spawner's mount namespace into one that the agent can
+    open. It is "" if the spawner has no mount namespace of its own, and so cannot mount a tmpfs.
+    addresses_for_pod: takes the masters' addresses, and replaces those that the pod cannot reach, such as a
+    loopback address of the node.
     """
 
     def __init__(
@@ -65,7 +68,7 @@ class PodTokens:
         spawner_root: str,
         changed: Callable[[], None],
         warn: Callable[[str], None],
-        masters: Callable[[str], str] = str,
+        addresses_for_pod: Callable[[str], str] = str,
     ) -> None:
         # The folder of the automounted token, as the spawner sees it. None until its files have been written,
         # and if automounting is off.
@@ -77,19 +80,19 @@ class PodTokens:
         self._path = f"{spawner_root}{self._folder_in_spawner}"
         # Without a tmpfs the folder is on the node's disk, where the node's other users must not read it.
         self._mode = 0o755 if spawner_root else 0o700
-        # Whether the files get exactly the kubelet's modes and layout. They do not if `spawner_root` is "",
-        # or if no container names an image: Orchestra can also run programs that are installed on the node.
+        # Whether the files get exactly the kubelet's modes and layout. That requires a tmpfs, and a container
+        # with an image. (In Orchestra, a container without an image runs a program installed on the node.)
         self._follows_kubelet_defaults = follows_kubelet_defaults(pod, spawner_root)
         self._changed = changed
         self._warn = warn
-        self._masters = masters
+        self._addresses_for_pod = addresses_for_pod
         self._is_automatic = pod.spec.automountServiceAccountToken or not pod.spec.HasField(
             "automountServiceAccountToken"
         )
         # The tokens of projected volumes, by audience and expirationSeconds.
         self._projected: dict[tuple[str, int], bytes] = {}
-        # The reason to report for a missing token: the last error, or at first this text. An open cluster is
-        # one that runs without TLS and authentication.
+        # The reason to report for a missing token. Each failed fetch replaces it with its error. The initial
+        # text is for the pods for which no fetch is ever attempted.
         self._failure_reason = "static pods, and the pods of an open cluster, get none"
         # The `identity.state` (certificate authorities and masters) with which the tokens were fetched.
         self._fetched_with_state: object = None
@@ -144,6 +147,7 @@ class PodTokens:
         """Fetches all tokens of the pod, unless they are current."""
         identity = self._node.identity
         async with self._refresh_lock:
+            # `identity.tls` is None until the node has joined the cluster, and in an open cluster.
             if identity is None or identity.tls is None or self not in self._node.pods:
                 return
             state = identity.state
@@ -153,7 +157,7 @@ class PodTokens:
             try:
                 seconds = await self._fetch_all(identity, identity.tls)
             except (CallError, OSError) as error:
-                why = error.cause if isinstance(error, CallError) else str(error)
+                why = error.cause if isinstance(error, CallError) else str(error)  # `cause` is a short text.
                 if why != self._failure_reason and (
                     not isinstance(error, CallError) or error.code is Code.NOT_FOUND
                 ):
@@ -172,7 +176,7 @@ class PodTokens:
         if self._is_automatic:
             is_implicit = not self._pod.spec.HasField("automountServiceAccountToken")
             try:
-                # A master may have sent a first token along with the pod, which saves the request.
+                # This takes the token that a master may have sent along with the pod, which saves a request.
                 token = self._node.take_offered(self._pod.metadata.uid, identity.state)
                 token = token or (await self._request_token(identity, automatic=is_implicit)).token.encode()
             except CallError:
@@ -204,6 +208,7 @@ class PodTokens:
         expiration_seconds: int = 0,
     ) -> pb.TokenResponse:
         """Requests a token. With `automatic`, the ServiceAccount's automountServiceAccountToken decides."""
+        # `identity.calls` is the gRPC stub of the current connection to a master.
         if identity.calls is None:
             raise CallError(Code.UNAVAILABLE, "no master has been reached")
         metadata = self._pod.metadata
@@ -224,19 +229,20 @@ class PodTokens:
         texts = {
             service_account_files.CA_FILE: tls.authorities,
             service_account_files.NAMESPACE: self._pod.metadata.namespace.encode(),
-            service_account_files.SERVER: self._masters(identity.state.masters).encode(),
+            service_account_files.SERVER: self._addresses_for_pod(identity.state.masters).encode(),
             service_account_files.TOKEN: token,
         }
         folder = Path(self._path)
         token_path = Path(self._path, service_account_files.TOKEN)
-        # The kubelet's layout has symlinks. A pod that release 0.4.0 has started keeps its plain files.
+        # In the kubelet's layout the token is a symlink. If it is a plain file, the pod was started by the
+        # earlier release, Orchestra 0.4.0, and keeps that layout.
         if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
             files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
             # As under the kubelet, `token_file` restricts the token to the pod's runAsUser or fsGroup. Only
             # the host's root can give a file to any uid. A rootless agent may not have that uid mapped.
             if user_ids.host_uid() == 0:
                 files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
-            # This creates the folder with the mode and the group of an emptyDir volume.
+            # This creates the folder with the mode and the group of an emptyDir volume, plus the sticky bit.
             provide_empty_dir(core.EmptyDirVolumeSource(), folder, fs_group(self._pod), is_sticky=True)
             write_files(folder, files, fs_group(self._pod))
         else:

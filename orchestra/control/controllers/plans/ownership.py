@@ -2,7 +2,7 @@
 
 An *orphan* is an object without a controller reference. A workload, such as a ReplicaSet, *adopts* the
 orphans that its selector matches, and *releases* its own objects once the selector no longer matches them.
-These functions only decide; `workloads.dependents.Dependents` writes the changes.
+Workload controllers call these functions and write the changes to the API. Nothing here does I/O.
 
 Source: Kubernetes' pkg/controller/controller_ref_manager.go.
 """
@@ -89,8 +89,8 @@ def plan_ownership(
         if controller is not None and controller.uid != owner.metadata.uid:
             continue
         if controller is None and MIRROR in metadata.annotations:
-            # MIRROR marks the mirror pod of a static pod. A node can create those with any labels. If they
-            # counted as replicas, the workload would delete real pods as surplus.
+            # The annotation MIRROR marks the mirror pod of a static pod, whose labels its node chooses. If
+            # such pods counted as replicas, one node could make the workload delete real pods as surplus.
             continue
         matches = selector.matches(metadata.labels)
         if controller is not None:

@@ -55,14 +55,14 @@ def blocking_reasons(
 ) -> list[RejectionReason]:
     """Returns the reasons that keep a pod off every node.
 
-    `obstacle` is why the pod's PersistentVolumeClaims allow no node at all, or "".
+    `obstacle` is a message if the pod's PersistentVolumeClaims rule out every node, and otherwise "".
     """
     found = []
     spec = pod.spec
-    # `subject.refusal` is why admission refuses to create the subject's pods, or "". `admission_refusal` is
-    # the same for the LimitRanges and ResourceQuotas in the model.
+    # `subject.refusal` is why admission refuses to create the subject's pods, or "".
     refusal = subject.refusal if is_draft(pod) else ""
     if not refusal:
+        # This checks the pod against the model's LimitRanges and ResourceQuotas.
         refusal = model.admission_refusal(pod)
     if refusal:
         found.append(RejectionReason("admission", f"admission refuses the pod: {refusal}"))
@@ -94,11 +94,11 @@ def preempt(
             # `mirrored_hash` is set only on the mirror of a static pod, which cannot be preempted.
             if each.spec.priority >= priority or mirrored_hash(each) or each.metadata.uid in spared:
                 continue
-            if placed := model.view.placed_shape(each.metadata.uid):
+            if occupant_shape := model.view.placed_shape(each.metadata.uid):
                 namespace_budgets = model.budgets[each.metadata.namespace]
                 budgets = [budget for budget in namespace_budgets if selected_pods(budget, [each])]
                 found.append(
-                    preemption.make_occupant(each, placed, budgets, is_bound=bool(each.spec.nodeName))
+                    preemption.make_occupant(each, occupant_shape, budgets, is_bound=bool(each.spec.nodeName))
                 )
         return found
 
@@ -119,13 +119,14 @@ def simulate(
     outcome = SimulationResult(len(subject.placed))
     for step in subject.steps():
         uid = step.pod.metadata.uid
-        # `step.before` and `step.after` are the uids of the pods that leave before and after this one is
-        # placed, as in a rollout. `set_pod` with None removes a pod from the model.
+        # A step is one pod that needs a node. In a rollout, `step.before` has the uids of the old pods that
+        # are deleted before it is placed, and `step.after` of those that are deleted afterwards.
         for leaving in step.before:
-            model.set_pod(leaving, None)
+            model.set_pod(leaving, pod=None)  # Removes the pod from the model.
         if model.view.node_of(uid):
-            # The model counts a pending pod on its `nominatedNodeName`. Take it off before it is scheduled.
-            model.set_pod(uid, model.pods[uid])
+            # A pending pod that has preempted others already takes up resources on its `nominatedNodeName`.
+            # Free them, so that the pod does not compete with itself.
+            model.set_pod(uid, model.pods[uid], node="")
         if step.pod is until:
             break
         if placement := _place(model, subject, step):
@@ -156,14 +157,15 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
             return None
         node = found.node
         for uid in [victim.pod.metadata.uid for victim in found.victims]:
+            # The name includes the victim's namespace only if it differs from this pod's.
             victims.append(model.display_name(pod.metadata.namespace, uid))
-            model.set_pod(uid, None)
+            model.set_pod(uid, pod=None)
     # `snapshot.storage` simulates the cluster's volumes and their free space.
     if model.snapshot.storage is not None and claim_names(pod):
-        # `used_by` is a context manager that reserves space on the node for the pod's new volumes.
-        # `during_trial` enters it now, and exits it when the trial ends.
-        model.during_trial(model.snapshot.storage.used_by(model.view, pod, node))
+        # Until the trial ends, the volumes to be provisioned for this pod count against the node's storage.
+        storage_reservation = model.snapshot.storage.used_by(model.view, pod, node)
+        model.during_trial(storage_reservation)
     model.set_pod(pod.metadata.uid, pod, node)
     for leaving in step.after:
-        model.set_pod(leaving, None)
+        model.set_pod(leaving, pod=None)
     return Placement(pod, node, victims)

@@ -10,10 +10,9 @@ They are applied once they are known to be committed.
 A snapshot file has a header and the machine's data in chunks. The header is the "mark": the index and term of
 the last entry that the snapshot includes, and the members at that point.
 
-The second argument of the error `Damaged` is the offset in the file. It is always 0 here.
-
-A running member and the code for backups call this module. All file access goes through a `Disk`, an
-interface to the file system. All functions block: call them on an I/O thread.
+A member runs inside a master (a control plane server). The member and the code for backups call this module.
+All file access goes through a `Disk`, an interface to the file system. All functions block: call them on an
+I/O thread.
 """
 
 from collections.abc import Iterator
@@ -50,7 +49,8 @@ from orchestra.store.replication.storage.journal import (
 
 WAL = "wal"
 SNAPSHOTS = "snapshots"
-# Empty marker files. They exist while a new directory is being created, or restored from a backup.
+# The names of empty marker files. CREATING exists while a new directory is being created, and RESTORING while
+# one is being restored from a backup.
 CREATING = "beginning"
 RESTORING = "restoring"
 
@@ -66,7 +66,7 @@ class DataDirectory:
     identity: MemberIdentity
     journal: Journal
     snapshots: Snapshots
-    # The machine that was restored from the newest snapshot, at the start or when the leader sent one.
+    # The machine that was restored when the directory was opened. `install` replaces it.
     machine: KvStateMachine
     # The mark of the newest snapshot. Without a snapshot it has index 0 and the initial members.
     mark: SnapshotMark
@@ -113,19 +113,20 @@ class DataDirectory:
     @classmethod
     def _load(cls, disk: Disk, path: Path, identity: MemberIdentity, segment_bytes: int, lock: Lock) -> Self:
         snapshots = Snapshots(disk, path / SNAPSHOTS, identity)
+        # This creates the snapshots' directory if it is missing, and removes unfinished files from it.
         snapshots.open()
         mark, machine = _restore_machine(path, identity, snapshots)
         journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
         entries = journal.open(mark)
         newest = max(snapshots.indices(), default=0)
-        # If the newest snapshot was damaged, the machine was restored without it. That loses nothing only if
-        # the log has all entries up to that snapshot's index.
+        # If the newest snapshot was damaged, the machine was restored from an older one, or is empty. That
+        # loses nothing only if the log has all entries up to the damaged snapshot's index.
         if journal.last_index < newest:
             raise Damaged(
                 snapshots.path(newest),
-                0,
-                f"it cannot be used, and the log ends at entry {journal.last_index}, before {newest}",
-                f"Later entries would be lost. {_REMEDY}",
+                offset=0,
+                problem=f"it cannot be used, and the log ends at entry {journal.last_index}, before {newest}",
+                remedy=f"Later entries would be lost. {_REMEDY}",
             )
         return cls(
             path=path,
@@ -167,8 +168,8 @@ class DataDirectory:
         size = _commit_or_abort(writer)
         self.mark = mark
         self.snapshot_bytes = size
-        # `prune` removes old snapshots, and returns the index up to which the log is no longer needed.
-        return self.journal.drop_through(self.snapshots.prune())
+        oldest_kept_index = self.snapshots.prune()
+        return self.journal.drop_through(oldest_kept_index)
 
     def install(
         self,
@@ -180,8 +181,8 @@ class DataDirectory:
         """Replaces the state and the log with a complete snapshot from the leader. Returns the new machine.
 
         It syncs the file, reads it back, renames it, and records it in the journal, in this order, so that a
-        crash leaves either the old state or the new one. The new machine shares unchanged values with
-        `old_keys`, the contents of the old machine, so that memory use does not double.
+        crash leaves either the old state or the new one. `old_keys` has the old machine's keys and values.
+        The new machine reuses the Python objects of those that are unchanged, so that memory does not double.
 
         Raises: DiskFailed; or Damaged or DiskFull, after which the state and the log are unchanged, and the
         snapshot may be sent again.
@@ -192,7 +193,10 @@ class DataDirectory:
             found, machine = read_machine(writer.chunks(), self.snapshots.path(mark.index), old_keys=old_keys)
             if found != mark:
                 raise Damaged(
-                    self.snapshots.path(mark.index), 0, "it is of another index", "Have it sent again."
+                    self.snapshots.path(mark.index),
+                    offset=0,
+                    problem="it is of another index",
+                    remedy="Have it sent again.",
                 )
         except StorageError:
             writer.abort()
@@ -249,9 +253,10 @@ def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) ->
         if CREATING not in names and part in names and disk.names(path / part):
             raise Damaged(
                 path / IDENTITY_FILE,
-                0,
-                f"the file is missing, but there is a {part} directory with files in it",
-                "Put it back from a backup, or move the data directory away to start this member empty.",
+                offset=0,
+                problem=f"the file is missing, but there is a {part} directory with files in it",
+                remedy="Put it back from a backup, or move the data directory away "
+                "to start this member empty.",
             )
     replace_file(disk, path / CREATING, b"")
     mark = SnapshotMark(index=0, term=0, configuration=bootstrap.configuration)
@@ -266,7 +271,7 @@ def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) ->
 def identity_of(bootstrap: Bootstrap, mark: SnapshotMark) -> MemberIdentity:
     """Returns the identity of a new member whose log begins after `mark`."""
     return MemberIdentity(
-        bootstrap.cluster_id, f"{bootstrap.member_id:016x}", bootstrap.name, encode_mark(mark)
+        bootstrap.cluster_id, f"{bootstrap.member_id:016x}", bootstrap.name, beginning=encode_mark(mark)
     )
 
 
@@ -281,18 +286,25 @@ def _restore_machine(
             raise StorageError(f"{snapshots.path(index)}: it is the snapshot at {mark.index}; rename it back")
         return mark, machine
     try:
-        # The identity file records the mark with which this directory was created. Its index is 0, unless
-        # the directory was restored from a backup. Then the backup's data was only in a snapshot, now lost.
-        beginning = decode_mark(identity.beginning)
+        # `identity.beginning` is the mark with which this directory was created.
+        initial_mark = decode_mark(identity.beginning)
     except DecodeError as error:
         raise Damaged(
-            path / IDENTITY_FILE, 0, f"not an identity ({error})", "Put it back from a backup."
+            path / IDENTITY_FILE,
+            offset=0,
+            problem=f"not an identity ({error})",
+            remedy="Put it back from a backup.",
         ) from error
-    if beginning.index:
+    if initial_mark.index:
+        # An index above 0 means that the directory was restored from a backup. The backup's data is in
+        # snapshots and not in the log, so the member cannot start without a snapshot.
         raise Damaged(
-            snapshots.path(beginning.index), 0, "the member began with it, and no other can be used", _REMEDY
+            snapshots.path(initial_mark.index),
+            offset=0,
+            problem="the member began with it, and no other can be used",
+            remedy=_REMEDY,
         )
-    return beginning, KvStateMachine()
+    return initial_mark, KvStateMachine()
 
 
 def read_machine(
@@ -306,9 +318,8 @@ def read_machine(
         mark = decode_snapshot_header(next(chunks, b""))
         machine = restore(chunks, old_keys)
     except (ValueError, DecodeError) as error:
-        raise Damaged(path, 0, f"it has no readable store ({error})", remedy) from error
+        raise Damaged(path, offset=0, problem=f"it has no readable store ({error})", remedy=remedy) from error
     if machine.applied_index != mark.index:
-        raise Damaged(
-            path, 0, f"its header says entry {mark.index}, and its content {machine.applied_index}", remedy
-        )
+        problem = f"its header says entry {mark.index}, and its content {machine.applied_index}"
+        raise Damaged(path, offset=0, problem=problem, remedy=remedy)
     return mark, machine

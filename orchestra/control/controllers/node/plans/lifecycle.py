@@ -2,7 +2,7 @@
 
 These are pure functions, which the node lifecycle and taint eviction controllers call. The controllers run on
 the leading *master* (control plane server). Each node's *agent* (its daemon, like the kubelet) keeps a
-connection to that master open, which the conditions' messages call its session.
+connection to that master open, its *session*.
 
 A node is *lost* as soon as the connection of its agent closes. Its Ready condition becomes Unknown, it gets
 the `unreachable` taint, and its pods become unready. After a short grace period they are evicted, so that
@@ -10,19 +10,20 @@ they are replaced elsewhere.
 
 When most nodes are lost at once, the master or the network is probably at fault. As for Kubernetes' zones,
 the loss of at least 55 % of all nodes is a partial *disruption*, and the loss of all nodes is a full one.
-Unlike in Kubernetes, small numbers are no exception: losing two of three nodes, or a cluster's only node, is
-a disruption too. During a disruption, the pods of only one node are evicted at a time. During a full
-disruption, pods also stay ready. Afterwards, the nodes that are still lost get some time to return.
+Unlike in Kubernetes, this also holds in small clusters, as when two of three nodes are lost. During a
+disruption, the pods of only one node are evicted at a time. During a full disruption, pods also stay ready.
+When a disruption ends, evictions from the nodes that are still lost wait for a further grace period.
 
-While many nodes are lost (16 or more by default), but not all, their pods are removed from all EndpointSlices
-directly, even if their status still says ready. These nodes are *cut off*. A pod on such a node that is about
-to be deleted is not marked as unready first, which saves one write for each pod.
+While many nodes are lost (16 or more by default), but not all, the lost nodes are *cut off*. The
+EndpointSlice controller then treats their pods as not ready, without waiting for each pod's status to be
+written.
 
 A StatefulSet's pod must not be replaced while it may still run on a lost node. An annotation selects one of
 two protections (`objects.pods.fencing`):
 
-- A pod that *needs a lease* runs only while the master keeps confirming its agent's heartbeats. The agent
-  stops the pod when the last confirmation is `lease_ns` old, and the pod is evicted only after that.
+- A pod that *needs a lease* runs only while the master keeps confirming its agent's heartbeats. (No Lease
+  object is involved.) The agent stops the pod when the last confirmation is `lease_ns` old, and the pod is
+  evicted only after that.
 - A *pinned* pod has its data on its node, and is never evicted from a lost node.
 
 All times are monotonic, except for `wall_ns`.
@@ -61,12 +62,13 @@ NO_EXECUTE = "NoExecute"
 READY = "Ready"
 # The share of lost nodes at which a partial disruption begins.
 _DISRUPTION_PERCENT = 55
-# A pod on a node that is cut off is not marked as unready if it will be removed within this time.
+# A pod on a node that is cut off is not marked as unready if it will be removed within this time. That saves
+# a write, and the pod gets no traffic anyway.
 _IMMINENT_REMOVAL_NS = 2 * NS_PER_SECOND
-# Lost nodes are noticed one by one, so the loss of this share of all nodes (a *wave*) may be the beginning of
-# a disruption.
+# A *wave* is a period in which at least this share of all nodes is lost. The master notices losses one by
+# one, so a wave may be the beginning of a disruption.
 _WAVE_PERCENT = 20
-# During a wave, evictions wait until no further node has been lost for this long.
+# During a wave, evictions from cut-off nodes wait until no further node has been lost for this long.
 _WAVE_QUIET_NS = NS_PER_SECOND
 # But they wait at most this long after the loss of their own node.
 _WAVE_LIMIT_NS = 10 * NS_PER_SECOND
@@ -80,7 +82,7 @@ class AgentState(Enum):
     SHUTTING_DOWN = "shutting-down"
     # Not connected since this master started, but its grace period for connecting is not over.
     AWAITED = "awaited"
-    # Disconnected for an announced restart, whose deadline has not passed.
+    # Disconnected after telling the master that it will restart, and its time to reconnect is not over.
     RESTARTING = "restarting"
     LOST = "lost"
 
@@ -115,10 +117,10 @@ class NodeObserved:
     lease_ns: int = LEASE_MS * NS_PER_MS
     # When each NoExecute taint was first seen, by (key, value). tolerationSeconds count from that time.
     taints_seen_ns: Mapping[tuple[str, str], int] | None = None
-    # In the state SHUTTING_DOWN, ordinary pods are evicted first. This has the deadline for evicting critical
-    # pods, and the time when the machine will be down. None if no other node can take the pods.
+    # In the state SHUTTING_DOWN: when to evict the pods with a system-critical priority, and when the machine
+    # will be down. It is None, and nothing is evicted, if no other node could take the pods.
     shutdown: ShutdownDeadlines | None = None
-    # Whether the node's pods have already been removed from all EndpointSlices.
+    # Whether the EndpointSlice controller already treats all of the node's pods as not ready.
     is_cut_off: bool = False
 
 
@@ -175,7 +177,7 @@ def ready_condition(node: core.Node) -> core.NodeCondition | None:
 def needs_pods(node: core.Node, agent: AgentState) -> bool:
     """Whether the plan depends on the node's pods.
 
-    A new leading master plans every node. With this check, it need not decode every cached pod for that.
+    The caller skips fetching the pods otherwise, because decoding them from the informer's cache is slow.
     """
     is_tainted = any(taint.effect == NO_EXECUTE for taint in node.spec.taints)
     return is_tainted or agent in (AgentState.LOST, AgentState.SHUTTING_DOWN)
@@ -269,7 +271,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
     if observed.agent is AgentState.SHUTTING_DOWN:
         if observed.shutdown is None:
             return (), None
-        # Ordinary pods are evicted first, and critical pods after them or at their deadline.
+        # Pods with a system-critical priority are evicted after all others, or at `critical_at_ns`.
         evicted = pods_to_evict(observed.pods, observed.shutdown, now_ns)
         return tuple(Eviction(pod, force=False, grace_s=grace_s) for pod, grace_s in evicted), None
     lost = observed.agent is AgentState.LOST
@@ -298,8 +300,8 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         # Tolerations do not keep a pod that is being deleted.
         until_ns: int | None = 0
         if not is_deleting(pod):
-            # `effective_tolerations` drops the 300 s toleration for `unreachable` that admission adds to pods
-            # by default. Orchestra waits for `eviction_grace_ns` instead.
+            # As in Kubernetes, admission gives pods a default toleration of 300 s for the `unreachable`
+            # taint. `effective_tolerations` omits it, because Orchestra waits `eviction_grace_ns` instead.
             until_ns = tolerated_until_ns(
                 default_tolerations.effective_tolerations(pod), taints, seen, now_ns
             )
@@ -310,9 +312,9 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
             # This waits for the lease's duration, plus margins for clock drift and for killing the pod.
             at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
         if at_ns <= now_ns:
-            # On a lost node, a pod that needs a lease is deleted in two steps: this plan only sets its
-            # deletionTimestamp, and the next one force-deletes it. An agent that reconnects in between sees
-            # the deletionTimestamp, and does not restart the pod.
+            # On a lost node, a pod that needs a lease is deleted in two steps. A graceful deletion sets its
+            # deletionTimestamp, and the node's next reconciliation force-deletes it. If the agent reconnects
+            # in between, it sees the deletionTimestamp, and does not restart the pod.
             due.append(Eviction(pod, force=lost and (is_deleting(pod) or not needs_lease(pod))))
         elif next_ns is None or at_ns < next_ns:
             next_ns = at_ns
