@@ -40,12 +40,11 @@ class Flag(NamedTuple):
     choices: tuple[str, ...] = ()
     # The size of a signed "int", which determines its range.
     bits: int = 32
-    # The last two fields are for the flags of `orchestra master` and `orchestra agent`, which can also be set
-    # in a configuration file. There, a "list" of pairs may be written as a map: with the separator "=", the
-    # map {a: b} stands for the item "a=b".
+    # The flags of the daemons, `orchestra master` and `orchestra agent`, can also be set in a YAML file.
+    # If this is set, that file may give a "list" as a map: with "=", the map {a: b} means the item "a=b".
     pair_separator: str = ""
-    # Validates a value from that file or from an environment variable, and raises ValueError or UsageError.
-    # It must not depend on the local machine, because the file may be meant for another one.
+    # Validates a value from that YAML file or from an environment variable. Raises: ValueError, UsageError.
+    # It must not inspect the local machine (its paths, say), because the file may be meant for another one.
     check: Callable[[Any], object] | None = None
 
     @property
@@ -194,7 +193,7 @@ class _Parser:
         if flag is None:
             from orchestra.cli.kubectl import FLAGS
 
-            # These are the flags of kubectl that Orchestra lacks, each with what to use instead.
+            # FLAGS maps each kubectl flag that Orchestra lacks to advice on what to use instead.
             if name in FLAGS:
                 raise UsageError(f"there is no --{name}: {FLAGS[name]}")
             import difflib
@@ -297,7 +296,9 @@ GLOBAL_FLAGS: tuple[Flag, ...] = (
     Flag("as", "Act as this user, or as system:serviceaccount:NAMESPACE:NAME."),
     Flag("as-group", "With --as: a group of that user; may be repeated.", type="array"),
     Flag(
-        "request-timeout", "How long to wait for one response (0: 10s, or 40s for a write).", type="duration"
+        "request-timeout",
+        "How long to wait for one response. 0 means the default: 10s, or 40s for a write.",
+        type="duration",
     ),
     VERBOSITY,
     Flag("help", "Show this help.", "h", type="bool"),
@@ -339,8 +340,8 @@ VALIDATE = Flag(
 # equivalent of kubelets).
 IMAGES = Flag(
     "images",
-    "ignore: containers run their command from the node's files even if they name an image.",
-    # With "auto", containers run from their images if the node can use Linux namespaces.
+    "auto: containers run from their images if the node can use Linux namespaces. ignore: images are not "
+    "used, and a container's command runs from the node's own file system.",
     default="auto",
     choices=("auto", "ignore"),
 )
@@ -351,8 +352,8 @@ REGISTRIES = Flag(
 )
 NETWORK = Flag(
     "network",
-    "auto: pods have addresses of their own where the machine allows it. vxlan: the same, and their packets "
-    "between nodes always take a tunnel. host: pods share the node's network.",
+    "auto: each pod gets its own IP address if the machine supports that. vxlan: the same, but pod traffic "
+    "between nodes always goes through a VXLAN tunnel. host: pods share the node's network.",
     default="auto",
     choices=("auto", "vxlan", "host"),
 )
@@ -363,16 +364,18 @@ METRICS_LISTEN = Flag(
 # machine.
 NODE_LEASE = Flag(
     "node-lease",
-    # "Pods that must not run twice" are those of StatefulSets (see `objects/pods/fencing.py`).
-    "How long a node may have no contact with a master before it stops the pods that must not run twice. "
-    "They are replaced only after that. A cluster of more than 1,000 nodes adds up to 90 seconds.",
+    # This lease is a timeout, not a Lease object (see `objects/pods/fencing.py`).
+    "How long a node may have no contact with a master before it stops its StatefulSet pods. They are "
+    "replaced only after that, so that none runs on two nodes at once. In a cluster of more than 1,000 "
+    "nodes, this time is automatically extended by up to 90 seconds.",
     type="duration",
     default=30.0,
 )
 NODE_EVICTION_GRACE = Flag(
     "node-eviction-grace",
-    "How long a node whose agent is lost keeps its pods before they are replaced.",
+    "How long after a node's agent has disconnected the node's pods are replaced.",
     type="duration",
+    # In seconds. Orchestra deliberately reacts much sooner than Kubernetes, which waits for minutes.
     default=0.4,
 )
 INSECURE = Flag(

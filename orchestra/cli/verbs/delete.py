@@ -1,8 +1,8 @@
 """Implements `orchestra delete`, which works like `kubectl delete`.
 
 It deletes objects by file, name or label, several at a time, and by default waits until they are gone.
-`ChangePrinter` prints the results, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
-The `Session` has the parsed flags in `options`, and the names of those that the user typed in `given_flags`.
+The `Session` is one run of the CLI. It has the parsed flags in `options`, and the names of those that the
+user typed in `given_flags`.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ def _grace_seconds(session: Session) -> int | None:
         raise UsageError("--now and --grace-period cannot be specified together")
     grace_period = 1 if options.now else int(options.grace_period)
     if grace_period == 0 and not options.force:
-        # kubectl's rule: 0 means force, so without --force it becomes the shortest graceful stop.
+        # As in kubectl, a grace period of 0 needs --force. Without it, 1 second is used.
         grace_period = 1
     if options.force and grace_period < 0:
         grace_period = 0
@@ -69,12 +69,11 @@ async def _delete(session: Session) -> int:
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
     grace_period = _grace_seconds(session)
-    # This reads the objects that the command line names. `found.failures` has the errors of those that cannot
-    # be read, and `ignore_missing` drops the NotFound errors among them. An object whose stored data is
-    # corrupt must still be deletable by name (`with_unreadable`). With `custom`, the instances of CRDs are
-    # found too.
+    # Fetch the objects to delete. `custom` includes custom resources. `with_unreadable` includes a named
+    # object whose stored data is corrupt, so that it can still be deleted.
     found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
+        # Drops the NotFound errors from `found.failures`, the errors of fetching.
         found.ignore_missing()
     if not found.objects and not found.failures:
         session.print_line("No resources found")
@@ -90,7 +89,7 @@ async def _delete(session: Session) -> int:
         """Deletes an object. Returns whether it is gone already, and not just terminating."""
         if kind_of(obj) is CUSTOM_RESOURCE_DEFINITION:
             # The CRD's custom objects go first. Otherwise they would vanish with it, and deleting them would
-            # fail. The client represents a custom object as a ParsedObject.
+            # fail. A custom object is a ParsedObject, whose `resource` is PLURAL.GROUP, like its CRD's name.
             custom_object_deletions = [
                 task
                 for each, task in pairs
@@ -127,7 +126,7 @@ async def _delete(session: Session) -> int:
     if options.wait and terminating:
         await _wait_until_gone(session, terminating)
     if failures:
-        # This error makes the command fail with one message for each failure.
+        # The CLI prints these lines, and exits with an error status.
         raise Reported([line for failure in failures for line in format_error(failure)])
     return 0
 
@@ -139,7 +138,7 @@ async def _delete_object(
     if changes.is_client_dry_run:
         return True
     kind = kind_of(obj)
-    _, removed = await session.client.delete(
+    _, is_gone = await session.client.delete(
         kind,
         # This is "" for a cluster-scoped kind.
         request_namespace(kind, obj.metadata.namespace),
@@ -149,7 +148,7 @@ async def _delete_object(
         uid=obj.metadata.uid or None,
         dry_run=changes.is_server_dry_run,
     )
-    return removed
+    return is_gone
 
 
 def _print_deleted(session: Session, changes: ChangePrinter, obj: ApiObject) -> None:
@@ -157,6 +156,7 @@ def _print_deleted(session: Session, changes: ChangePrinter, obj: ApiObject) -> 
         session.print_line(object_name(obj))
     else:
         force = "force " if session.options.force else ""
+        # Prints the text, and marks it if this is a dry run.
         changes.line(f'{qualified_kind(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
 
 
@@ -171,7 +171,7 @@ async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:
         ) from None
 
 
-# `main.py` looks the commands up under this name.
+# `main.py` imports this module and reads this variable.
 COMMANDS = (
     Command(
         "delete",

@@ -2,7 +2,7 @@
 
 `doctor` looks for faults, and `up` starts a cluster on this machine. This module does their I/O: it runs the
 script that collects the "facts" (a description of the machine), looks for running roles, and runs fixes.
-Checks return findings: a problem with its remedy, and sometimes a shell script that fixes it.
+A `Finding` is a problem with advice for the user, and sometimes with a shell script (`fix`) that repairs it.
 
 A "role" is "master" (the control plane server) or "agent" (the node's daemon, like the kubelet). A
 MachinePurpose has the roles that the machine is checked for, with their flags. `ServiceLayout(role).config`
@@ -56,9 +56,10 @@ def _sh(script: str, *args: str, seconds: int) -> str:
 def local_facts(purpose: MachinePurpose) -> MachineFacts:
     """Returns the facts of this machine. Raises: OrchestraError."""
     started_at = time.time()
-    # The script's first argument is the value of $SSH_CONNECTION when it runs over SSH. The others are the
-    # folders whose disks it measures: Orchestra's installation and its data directories.
-    output = _sh(FACTS_SCRIPT, "", *purpose.folders, seconds=120)
+    # The script also runs on remote machines, where its first argument is $SSH_CONNECTION.
+    ssh_connection = ""
+    # `folders` are Orchestra's installation and data directories, whose disks the script measures.
+    output = _sh(FACTS_SCRIPT, ssh_connection, *purpose.folders, seconds=120)
     return parse_facts(output, started_at, time.time())
 
 
@@ -75,11 +76,11 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
     # This checks what a rootless pod network needs: nft, slirp4netns and /dev/net/tun.
     why_no_network = rootless.why_no_network()
     if "install" in why_no_ids and "install" in why_no_network:
-        # The remedy in `why_no_ids` already names the network's missing packages too.
+        # Both remedies are to install packages, and the command in `why_no_ids` installs all of them.
         why_no_network = ""
     for why, consequence in (
-        # This checks whether AppArmor restricts user namespaces. Without them, a container runs on the
-        # machine's own files instead of its image.
+        # This checks whether AppArmor restricts user namespaces. Without them, the agent cannot mount an
+        # image, and runs the container's command directly from the machine's file system.
         (rootless.why_no_namespaces(), "images are ignored"),
         (why_no_ids, "images cannot change their user"),
         (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
@@ -95,8 +96,8 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
 
     `has_routes` says that the cluster is known to have routes. Without routes, nothing is checked.
     """
-    # A user on a node may lack the credentials to ask the cluster whether it has routes. But an agent that
-    # has received routes stores them in the file kept/proxy of its data directory.
+    # The user may lack the credentials to ask the cluster whether it has routes. The file kept/proxy shows it
+    # too: the agent saves the routes there once it has received any.
     if AGENT not in purpose.roles or not (
         has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
     ):
@@ -164,7 +165,7 @@ def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
             found.append(Finding(f"the {role} is set up here but does not run", remedy, is_fatal=True))
-    # The checks accept that the ports of an `installed` role are in use. A stopped agent counts too, because
-    # the VXLAN device that it has created still occupies its UDP port.
+    # For the roles in `installed`, the checks do not report a port that is in use as a conflict. That
+    # includes a stopped agent, because the VXLAN device that it has created still occupies its UDP port.
     installed = running.keys() | (flags.keys() & {AGENT})
     return MachinePurpose(frozenset(flags), frozenset(installed), flags), found

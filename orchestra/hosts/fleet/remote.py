@@ -31,7 +31,8 @@ from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
-# This file on a host names the release to roll back to, while a change has not passed its health check.
+# This file exists on a host from the start of an upgrade or reconfiguration until the restarted services are
+# healthy. It names the release to roll back to.
 _FALLBACK_FILE: Final = f"{ROOT}/fallback"
 # For each path, prints the link's target or the file's content, or nothing if it is missing, and then a NUL.
 _READ_SCRIPT: Final = r"""
@@ -44,8 +45,8 @@ done"""
 _WRITE_SCRIPT: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 [ "$(wc -c <"$1.new")" -eq "$2" ]; sync "$1.new"; mv "$1.new" "$1"
 """
-# Runs a command against the host's own master. Root's client configuration is ignored, because its current
-# context may point to another cluster.
+# Runs a command against the host's own master. ORCHESTRA_CONFIG is the equivalent of KUBECONFIG. It is set to
+# /dev/null because the root user's file may select another cluster.
 _ORCHESTRA_SCRIPT: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
 # Asks the host's master which user a token belongs to. `cluster authority` prints the cluster's CA
 # certificates. The token comes on standard input, because ps would show an argument.
@@ -102,7 +103,7 @@ class RemoteHost:
 
     @property
     def name(self) -> str:
-        """The name of the host's node and of its master."""
+        """The host's name in the cluster: that of its Node object, and of its master if it runs one."""
         return self.host.name or self.display_name
 
     @property
@@ -112,15 +113,15 @@ class RemoteHost:
         It is the first of these that is known:
 
         1. The address in the host's inventory entry.
-        2. The address that the host's master advertises, unless the machine clearly no longer has it.
-        3. The address that `inspect` has detected on the machine.
+        2. The address that the host's master is configured to advertise (`installed.address`). It is skipped
+           if it is certainly not the machine's any more, for example after DHCP has assigned another.
         """
         advertised = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
         return self.host.address or advertised or self.facts.address
 
     @property
     def has_moved(self) -> bool:
-        """Whether the host's master has joined the cluster, and advertises an address that is gone."""
+        """Whether the host's master is a cluster member, and the machine's address has changed since."""
         former = self.installed.address
         return (
             self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address
@@ -131,7 +132,7 @@ class RemoteHost:
         return settings_of(role, self.host, self.address)
 
     def desired_address_settings(self) -> Settings:
-        """Returns those of the master's wanted settings that depend on the host's address."""
+        """Returns those of the master's desired settings that contain the host's address."""
         return {flag: self.desired_settings(MASTER)[flag] for flag in ("listen", "advertise", "peer-listen")}
 
     def show_step(self, text: str) -> None:
@@ -143,7 +144,10 @@ class RemoteHost:
         self.progress.show_note(self.display_name, text)
 
     async def inspect(self) -> None:
-        """Reads the machine's facts and what is installed, and fills in a missing name and missing roles."""
+        """Reads `facts` and `installed` from the machine.
+
+        If the inventory entry `host` has no name or no roles, they are taken from the machine too.
+        """
         self.facts = await preflight.gather_facts(self.shell, self.host)
         result = await self.shell.run(_READ_SCRIPT, CURRENT, _FALLBACK_FILE, *map(settings_path, ROLES))
         texts = result.out.split("\0")
@@ -158,7 +162,10 @@ class RemoteHost:
     async def run_orchestra(
         self, *arguments: str, stdin: bytes = b"", check: bool = True, seconds: float = 0
     ) -> ScriptResult:
-        """Runs the host's `orchestra` command as root, whom the local master trusts without credentials."""
+        """Runs the host's `orchestra` command as root, whom the local master trusts without credentials.
+
+        `seconds` is the time limit. With 0, it is a little more than `timeout_seconds`.
+        """
         return await self.shell.run(
             _ORCHESTRA_SCRIPT,
             PROGRAM,
@@ -186,7 +193,7 @@ class RemoteHost:
     async def set_fallback(self, release: str) -> None:
         """Records on the host which release to roll back to, or clears the record if `release` is empty.
 
-        The next command reads it if this one is interrupted.
+        If this `orchestra fleet` command is interrupted, a later one can still roll back.
         """
         if release:
             await self._write(_FALLBACK_FILE, release)

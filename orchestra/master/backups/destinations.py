@@ -1,7 +1,8 @@
 """The destinations where backups are kept: a folder on this machine, or a folder in an S3-compatible store.
 
-Scheduled backups and the `orchestra snapshot` commands use them. Although the methods are coroutines, they
-block on file I/O, so a master (control plane server) calls them only in a child process, `worker.py`.
+Scheduled backups of the cluster's state use them, and so do the `orchestra snapshot` commands for manual
+backups. Although the methods are coroutines, they block on file I/O, so a master (control plane server) calls
+them only in a child process, `worker.py`.
 """
 
 import contextlib
@@ -53,7 +54,7 @@ class LocalFolder:
     async def put(self, name: str, source: Path) -> None:
         """Copies a file into the folder under a temporary name, syncs it, and renames it."""
         # A master that was killed may have left partial files. Several clusters may share the folder, so
-        # remove only this cluster's: a backup is named orchestra-<digits for the cluster>-<timestamp>.
+        # remove only this cluster's. `name` is orchestra-SERIES-TIMESTAMP, and SERIES differs by cluster.
         for leftover in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
             leftover.unlink(missing_ok=True)
         # `SystemDisk` wraps the operating system's file calls. Its `sync` methods flush to the disk.
@@ -84,10 +85,10 @@ class LocalFolder:
 
 @contextlib.asynccontextmanager
 async def open_destination(location: Location, *, create: bool = False) -> AsyncIterator[BackupDestination]:
-    """Opens the destination at a location for the block. With `create`, a missing folder is created.
+    """Opens the destination at a location. With `create`, a missing local folder is created.
 
     `location` is the path of a local folder, or the address of a folder in an S3 bucket.
-    Raises: OrchestraError, also for an OSError inside the block.
+    Raises: OrchestraError, also for an OSError in the body of the `async with` statement.
     """
     try:
         if isinstance(location, Path):

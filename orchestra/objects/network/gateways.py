@@ -6,11 +6,11 @@ GROUP: Final = "gateway.networking.k8s.io"
 # The name of Orchestra's GatewayClass, and its spec.controllerName.
 CLASS: Final = "orchestra"
 CONTROLLER: Final = "orchestra.dev/gateway"
-# In a cluster without a pool of load balancer addresses, Gateways listen on the nodes' own addresses. This
-# annotation of a GatewayClass lists the ports that its Gateways may use there, such as "80,443,8081".
+# If the cluster has no IP addresses to assign to LoadBalancer Services, Gateways listen on the nodes' own
+# addresses. This annotation of a GatewayClass lists the ports that they may use there, such as "80,443,8081".
 NODE_PORTS_ANNOTATION: Final = "orchestra.dev/node-ports"
-# The command that installs the Gateway API's CustomResourceDefinitions. It names the release whose
-# conformance suite `./scripts/conformance --gateway` runs.
+# The command that installs the Gateway API's CustomResourceDefinitions. Orchestra is tested with this release
+# of the Gateway API, by `./scripts/conformance --gateway`.
 INSTALL_COMMAND: Final = (
     "orchestra apply --server-side -f "
     "https://github.com/kubernetes-sigs/gateway-api/releases/download/v1.6.1/standard-install.yaml"

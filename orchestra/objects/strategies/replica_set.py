@@ -1,8 +1,7 @@
 """The API strategy for ReplicaSet: its rules for writes, and how it is printed.
 
 A ReplicaSet keeps a number of identical pods running. Most are created by Deployments. The base class in
-`strategy.py` documents each attribute and hook of a strategy, and its function `strategy_of` finds this
-module's `STRATEGY` by that name.
+`strategy.py` documents each attribute and hook of a strategy.
 """
 
 from collections.abc import Sequence
@@ -55,7 +54,7 @@ ReplicasT = TypeVar("ReplicasT", bound="ReplicaSetLike")
 class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     """The base class with what the strategies for ReplicaSets and ReplicationControllers share."""
 
-    # Fills in the warning about an object name that is not a DNS label: "this is used in ...".
+    # Creating an object whose name is not a DNS label causes a warning, which says that it is used in these.
     name_is_used_in = "Pod names and hostnames"
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -82,7 +81,7 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         return selector_text(cast("meta.LabelSelector", obj.spec.selector))
 
     def related_queries(self, obj: ReplicasT) -> RelatedQuery:
-        # The query lists the pods that `describe` receives as `related`.
+        # Selects the workload's pods, which are fetched and passed to `describe` as `related`.
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: ReplicasT, related: Sequence[core.Pod]) -> None:
@@ -94,9 +93,9 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         out.annotations(obj.metadata.annotations)
         out.controlled_by(obj.metadata)
         out.field("Replicas", f"{obj.status.replicas} current / {obj.spec.replicas} desired")
-        # A workload that uses Orchestra's scale-to-zero feature shows whether it is scaled down.
-        if state := sleep_text(obj):
-            out.field("State", state)
+        # Unlike Kubernetes, Orchestra can scale an idle workload to zero. The text is "" unless it has.
+        if scaled_to_zero_text := sleep_text(obj):
+            out.field("State", scaled_to_zero_text)
         describe_pods(out, obj.metadata.uid, related)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)
@@ -142,4 +141,5 @@ def describe_pods(out: Description, uid: str, pods: Sequence[core.Pod]) -> None:
     out.field("Pods Status", " / ".join(f"{phases.count(phase)} {name}" for phase, name in counts))
 
 
+# `strategy.strategy_of` imports this module and reads this variable.
 STRATEGY = ReplicaSetStrategy()

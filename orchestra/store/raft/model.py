@@ -4,7 +4,7 @@ The "driver" is the code that runs a RaftCore and does its I/O (`orchestra.store
 the id of a member of the Raft group. Ids are never reused, and 0 means no member. Terms and log indexes begin
 at 1. Section numbers refer to the Raft paper and to Ongaro's thesis.
 
-`@record` makes a dataclass that only the type checker treats as frozen, which is faster to construct.
+`@record` makes a dataclass that must not be modified. For speed, only the type checker enforces that.
 """
 
 from collections.abc import Sequence
@@ -149,9 +149,9 @@ class AppendResponse:
     # The last entry that is known to match the leader's log. In a refusal, the request's `prev_index`.
     index: int
     refused: bool = False
-    # In a refusal, these name the follower's last entry up to `index` whose term is at most the request's
-    # `prev_term`. The leader tries there next (paper, end of §5.3). `hint_term` is 0 if the follower no
-    # longer knows that entry's term, because it has compacted its log.
+    # In a refusal, the index and term of the entry at which the leader should retry (paper, end of §5.3).
+    # That is the follower's last entry up to `index` whose term is at most the request's `prev_term`.
+    # `hint_term` is 0 if the follower has compacted that entry away, and so does not know its term.
     hint_index: int = 0
     hint_term: int = 0
 
@@ -165,8 +165,8 @@ class Heartbeat:
     term: int
     # The leader's commit index, limited to the last entry that this follower has acknowledged.
     commit: int
-    # Numbers the broadcasts of heartbeats that linearizable reads wait for. When a majority has answered a
-    # round, the sender was still the leader when that round began (thesis §6.4).
+    # A counter that the leader increments to confirm its leadership for linearizable reads. Once a majority
+    # has echoed a value, the sender is known to have been the leader when it first sent it (thesis §6.4).
     round: int = 0
 
 
@@ -178,13 +178,13 @@ class HeartbeatResponse:
     to: int
     term: int
     round: int = 0
-    # The last entry that matches the leader's log, if the follower has it only in memory; otherwise 0. It
-    # does not count towards a commit. It lets the leader keep sending to a follower with a slow disk.
+    # The index of the follower's last entry that matches the leader's log, if that entry is not on disk yet;
+    # otherwise 0. It does not count towards a commit, but lets the leader keep sending despite a slow disk.
     received: int = 0
     # Whether the follower's disk is full, or hangs.
     stalled: bool = False
-    # Whether the follower's control plane server is still filling its caches of API objects, so that it is a
-    # poor choice as next leader.
+    # Each member is part of an API server. This is true while the follower's server is still loading its
+    # caches of objects, which makes it a poor target for a leadership transfer.
     cold: bool = False
 
 
@@ -212,7 +212,7 @@ class SnapshotResponse:
     frm: int
     to: int
     term: int
-    # The index in the snapshot's mark.
+    # The `mark.index` of the chunk that this answers.
     index: int
     # How many chunks of the snapshot are durable.
     received: int
@@ -293,7 +293,7 @@ class ReadState:
 
 @record
 class Ready:
-    """A batch of work for the driver, to be done in the order of the fields, before `RaftCore.advance`."""
+    """A batch of work. The driver does it in the order of the fields, and then calls `RaftCore.advance`."""
 
     # Messages that may be sent before the write to disk (thesis §10.2.1).
     send_now: Sequence[Message] = ()
@@ -347,7 +347,7 @@ class RaftSettings:
     # Whether each election begins with a pre-vote (thesis §9.6).
     pre_vote: bool = True
     # Whether a leader steps down after an election timeout without contact with a majority, and followers
-    # of a live leader ignore vote requests (etcd's CheckQuorum).
+    # that have recently heard from a leader ignore vote requests (etcd's CheckQuorum).
     check_quorum: bool = True
     # Whether a leader that has heard from a majority within `election_ticks` serves reads without another
     # round of heartbeats. This is correct only if all clocks run at nearly the same speed (thesis §6.4.1).
@@ -359,7 +359,7 @@ class RaftSettings:
     inflight_bytes_max: int = 8 * 1024 * 1024
     # Limits the size of a leader's uncommitted entries.
     uncommitted_bytes_max: int = 64 * 1024 * 1024
-    # Limits the size of the entries that a follower accepts while its disk is busy with one Ready.
+    # Limits the size of the entries that a follower buffers while the driver is writing the previous Ready.
     unwritten_bytes_max: int = 32 * 1024 * 1024
     # Limits the size of the committed entries in one Ready.
     apply_bytes_max: int = 1024 * 1024

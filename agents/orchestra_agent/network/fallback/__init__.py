@@ -3,7 +3,9 @@
 It gives each Service a loopback address, which a userspace proxy serves, and uses /etc/hosts in place of DNS.
 Start reading at `loader.py` and `services.py`. See docs/host-network.md.
 
-The agent (the node's daemon, like the kubelet) runs it on a node that cannot give pods their own IPs. An
-agent that is not root always runs it, because its cluster IPs work only inside a separate network namespace,
-which pods in the machine's network cannot reach.
+The node agent (Orchestra's kubelet and kube-proxy) runs it in two cases:
+
+- The node cannot give pods their own IPs.
+- The agent is not root. It then cannot change the machine's network, and sets up pod IPs and cluster IPs in a
+  separate network namespace. Pods with `hostNetwork` are outside that namespace, so they need the fallback.
 """

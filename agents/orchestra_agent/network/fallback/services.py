@@ -1,24 +1,27 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
-`loader.py` starts this on a node without a pod network, and on a node whose agent does not run as root. The
-module computes the proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell
+The node agent (Orchestra's kubelet and kube-proxy) starts this from `loader.py` in two cases:
+
+- The node has no pod network: its pods share the machine's network, and have no IP addresses of their own.
+- The agent does not run as root. Its pod network is then *hidden* in a separate network namespace, so that
+  other programs on the machine cannot reach pod IPs or cluster IPs. `netns.pod_network.internal_ranges` has
+  the pod CIDRs of a hidden network, and is empty on all other nodes.
+
+The module computes the proxy's routes, provides the names for pods' /etc/hosts, and records Events that tell
 users the addresses.
 
-A node agent without root keeps its pod network in a separate network namespace, so that other programs on the
-machine cannot reach pod addresses. Such a pod network is called *hidden*. `netns.pod_network.internal_ranges`
-has its pod CIDRs, and is empty on all other nodes.
-
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
-A Service's *plan* (`addresses.py`) lists the places that are advertised to clients, and those at which the
-proxy listens. If the proxy cannot use a Service's own port, as when another program has it, that port is
-*ceded*, and a substitute port is chosen. A Service's *assignment* is what is saved across restarts: its
-address, its number of ports, and its ceded and substitute ports. The agent's *block* is the range
-127.N.0.0/16 that it has reserved for Services. Pods *sleep* while their idle workload is scaled to zero.
+A Service's *plan* (`addresses.py`) lists the places that clients should connect to (`advertised`), and those
+at which the proxy listens. If the proxy cannot use a Service's own port, as when another program has it, that
+port is *ceded*, and a substitute port is chosen. A Service's *assignment* is what is saved across restarts:
+its address, its number of ports, and its ceded and substitute ports. The agent's *block* is the range
+127.N.0.0/16 that it has reserved for Services. Orchestra can scale an idle workload to zero, and start it
+again at the next connection. Its pods are then said to *sleep*.
 
 While the proxy listens on a port at any loopback address, no pod on the host's network can bind that port at
-0.0.0.0. So before such a pod starts, its agent *asks for* the port, and the proxy stops listening on it. The
-proxy also leaves a Service's port free if an endpoint on this machine has the same port number. In both
-cases, the plan's `waits_for_pod` is true while the port is left free and the pod has not bound it.
+0.0.0.0. So the proxy leaves a port free for a pod in two cases: the pod's agent has requested the port before
+starting the pod, or the pod is a local endpoint of the Service with the same port number as the Service. The
+plan's `waits_for_pod` is true from then until the pod binds the port, or the request expires.
 
 The proxy's `catalog` is the node's copy of all Services and EndpointSlices. `set_router` gives the proxy the
 function that computes a Service's routes, `reroute` marks one Service as changed, and `sync` applies changes.
@@ -58,14 +61,13 @@ from orchestra_agent.network.services.endpoints import (
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
-# How long a port is kept free for a pod that has asked for it, and how often to check whether the pod has
-# bound it.
-_AWAITED_S: Final = 60.0
+# How long a requested port is kept free for a pod, and how often to check whether the pod has bound it.
+_KEEP_FREE_SECONDS: Final = 60.0
 _POLL_INTERVAL_S: Final = 0.25
 _HEADLESS_NAMES_MAX: Final = 1024
 # The messages of Events. Each continues the sentence "node NAME has no pod network: it ...".
 _NO_ROOM: Final = f"serves at most {PORTS_MAX} ports at loopback addresses, and has no room for this Service"
-# "Addresses of their own" are those of the pod network, as opposed to the address of a pod's node.
+# "Addresses of their own" means pod IPs, on other nodes that do have a pod network.
 _ENDPOINTS_UNREACHABLE: Final = (
     "cannot reach the pods that have addresses of their own. Give the Service the type NodePort"
 )
@@ -85,7 +87,7 @@ class LoopbackServices:
     `record` records an Event about a Service. `save` takes a function that encodes the state to persist, and
     `stored` is that state from before the agent's restart. Without stored state, a hash of `seed` chooses the
     block, so the agents of a machine pass different seeds. `idle` means that no container is running on the
-    node, so that the stored substitute ports can be discarded. Raises: OSError.
+    node. None then relies on the stored substitute ports, so they are discarded. Raises: OSError.
     """
 
     def __init__(
@@ -111,13 +113,12 @@ class LoopbackServices:
             block_number = LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)]
             assignments = {}
         if idle:
-            # Keep each Service's address, of which `low` is the last two bytes. Forget its ceded and
-            # substitute ports.
+            # Keep only each Service's address (`low` is its last two bytes) and its number of ports.
             assignments = {key: Assignment(each.low, each.port_count) for key, each in assignments.items()}
         self._block = LoopbackBlock(block_number)
         self._addresses = LoopbackAddresses(self._block.number, assignments)
-        # If the proxy cannot reach a pod of another node, it connects to the Service's node port at that
-        # node.
+        # Knows which other nodes' pod IPs the proxy cannot reach. For such a pod, the proxy takes a detour:
+        # it connects to the Service's node port on the pod's node.
         self._detours = NodePortDetours()
         # This node's topology zone.
         self._zone = ""
@@ -145,6 +146,7 @@ class LoopbackServices:
         """Applies the pod CIDRs and zones of all nodes. The caller must then `sync` the proxy."""
         self._detours = NodePortDetours(nodes, self._node, reaches=_can_reach_pods_of)
         self._zone = next((node.zone for node in nodes if node.name == self._node), "")
+        # Setting the router again makes the proxy recompute the routes of all Services.
         self._proxy.set_router(self._routes)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
@@ -190,17 +192,19 @@ class LoopbackServices:
             if service.spec.clusterIP == "None":
                 names = self._reachable_headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listening if key in self._plans else [])
-            # A client's connection to a Service that is scaled to zero waits in the proxy until a pod starts.
-            # The proxy may stop listening to free the port for that pod, but the route must stay, or the
-            # waiting connections would be lost.
+            # While a Service is scaled to zero, the proxy holds its clients' connections until a pod starts.
+            # Removing the route would drop them. So a place at which the proxy has stopped listening, to free
+            # the port for that pod, keeps its route, with `listens` false.
             unserved = self._unserved_places(key) if self._catalog.scales_to_zero(key) else []
             why_awake = self._why_cannot_sleep(key, unserved)
             served = {place for place, _ in places}
             places = places + unserved
-            # Whether the Services come from this node's disk, and the control plane has not confirmed them.
+            # True while the catalog is a copy from this node's disk that the control plane has not confirmed.
+            # `routes_of` then falls back to endpoints that are not ready.
             offline = self._catalog.offline
             direct = routes_of(service, slices, self._node, ports=places, zone=self._zone, offline=offline)
             for route, (_, port) in zip(direct, places, strict=True):
+                # Replaces each unreachable pod IP by its detour, or drops it if there is no node port.
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
                 if not port.nodePort and reachable != route.addresses:
                     has_unreachable_endpoints = True
@@ -238,18 +242,20 @@ class LoopbackServices:
         return "" if is_awaited else _POD_NOT_LISTENING
 
     def _reachable_headless_names(self, key: ServiceKey, entries: list[HostsEntry]) -> list[HostsEntry]:
-        """Returns the entries of a headless Service whose addresses programs on this machine can reach.
-
-        If all entries have one address and that is in the hidden pod network, the pod's name maps to the
-        Service's loopback address instead. The Service's own name is then left out, because `names` adds it.
-        """
+        """Returns the /etc/hosts entries of a headless Service that programs on this machine can use."""
         plan = self._plans.get(key)
         _, service_name = key
+        # A headless Service has a plan only if it has pods in the hidden network. If just one pod is ready,
+        # the Service's loopback address leads to that pod, so the pod's DNS name can resolve to it.
         if plan and len({each.address for each in entries}) == 1:
+            # The entry for the Service's own name is left out here, because `names` adds it.
             return [each._replace(address=plan.host) for each in entries if each.name != service_name]
-        # `node_of` returns None unless the address is in a pod CIDR of another node that cannot be reached.
-        direct = (each for each in entries if self._detours.node_of(each.address) is None)
-        return [each for each in direct if not netns.pod_network.is_internal_address(each.address)]
+        reachable = []
+        for entry in entries:
+            needs_detour = self._detours.node_of(entry.address) is not None
+            if not needs_detour and not netns.pod_network.is_internal_address(entry.address):
+                reachable.append(entry)
+        return reachable
 
     def _update_plan(self, key: ServiceKey, service: core.Service | None) -> None:
         before = self._plans.pop(key, None)
@@ -299,7 +305,7 @@ class LoopbackServices:
 
     async def _free_port(self, place: ProxyPort) -> None:
         """Stops listening on a port number, at every loopback address, because a pod is about to bind it."""
-        self._awaited[place] = asyncio.get_running_loop().time() + _AWAITED_S
+        self._awaited[place] = asyncio.get_running_loop().time() + _KEEP_FREE_SECONDS
         self._needs_poll.set()
         await self._reroute(lambda plan: any(is_same_port(own, place) for own, _ in plan.listening))
 

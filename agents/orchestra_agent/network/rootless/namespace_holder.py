@@ -1,16 +1,17 @@
 """The helper process `orchestra-net`, which holds the namespaces of a non-root user's pod network.
 
-An agent is a node's kubelet. The user's agents of one cluster share a user namespace and a network namespace.
-The first agent starts this program from this package's `setup.py`. The program keeps slirp4netns (the
-"uplink") running, which connects the network namespace to the machine's network, and it sends the file
-descriptors of both namespaces to each agent that connects.
+A node agent is Orchestra's kubelet, and one machine can run several. Those of one Unix user and one cluster
+share a user namespace and a network namespace. The first of them starts this program. It sends the file
+descriptors of both namespaces to each agent that connects. It also keeps slirp4netns (the "uplink") running,
+which connects the network namespace to the machine's network.
 
-It exits when the last connection is closed. Each agent's spawner, the process that is the parent of its
-containers and that outlives the agent, inherits that connection. So pods keep their network while agents
-restart.
+The program exits when the last connection is closed. An agent shares its connected socket with its spawner,
+the separate process that starts its containers. The spawner keeps running while the agent restarts, so the
+connection stays open and the pods keep their network.
 
 Arguments: the file descriptor of a listening Unix socket, that of the network namespace, and optionally the
-word `tunnel`, which makes slirp4netns forward the UDP port of the nodes' VXLAN tunnel into the namespace.
+word `tunnel`. With that word, slirp4netns forwards a UDP port of the machine into the namespace: the VXLAN
+port, at which pod traffic from other machines arrives.
 """
 
 import contextlib
@@ -57,7 +58,7 @@ class _NamespaceHolder:
         self._listener = listener
         self._user_namespace = os.open("/proc/self/ns/user", os.O_RDONLY)
         self._network_namespace = network_namespace
-        # slirp4netns exits when the write end of this pipe is closed, which happens when this process exits.
+        # This process holds the pipe's write end open until it exits. slirp4netns then reads EOF, and exits.
         self._exit_fd, _ = os.pipe()
         # The connections of agents, by file descriptor.
         self._agents: dict[int, socket.socket] = {}
@@ -117,9 +118,9 @@ def main() -> None:
     """Runs the program. It first detaches from the agent that started it, as it serves other agents too."""
     if os.fork():
         os._exit(0)
-    # An API server requires no credentials from local processes of its own Unix user. Connections from pods
-    # seem to come from slirp4netns, which is such a process. So set the soft RLIMIT_LOCKS to 0, which
-    # slirp4netns inherits: the API server checks that limit, and then does require credentials.
+    # Orchestra's API server trusts local processes of its own Unix user without credentials. Pods must not
+    # get that trust, although their connections come from slirp4netns. This call tags the process as one that
+    # only relays connections, which the API server does not trust. slirp4netns inherits the tag.
     process_tags.tag_as_relay(is_relay=True)
     # slirp4netns needs a socket for each connection.
     raise_open_files_limit()

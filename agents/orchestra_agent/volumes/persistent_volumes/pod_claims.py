@@ -52,14 +52,14 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
-    # A cluster that was restored from a backup may list an older version of the volume than this node knows.
+    # After the cluster is restored from a backup, the master's PersistentVolume object may be older than the
+    # one that this node has saved. The master may even list a volume whose data this node has since erased.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
-    # `why_held` explains a state in which no pod may start with the volume, such as its move to another node.
-    # `why_erased` explains that this node has erased the volume, which a restored cluster may still list.
+    # A volume is "held" while no pod may start with it, as when Orchestra moves its data to another node.
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
-    # The "unlisted" users are the pods that the master no longer sends to this node.
+    # An "unlisted" user is a pod that was deleted from the API, but whose processes may still be running.
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
     other_users = catalog.users(volume.metadata.name) - {pod.metadata.uid}
@@ -102,8 +102,8 @@ class PersistentVolumes:
     def acquire(self, node: str) -> None:
         """Registers the pod as a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
         pod = self._pod
-        # This method may be called again. A volume that only this pod used at the previous call does not
-        # become shared because another pod has started to use it since.
+        # This method is called again on a retry. A volume that this pod had to itself at the previous call
+        # stays out of `_shared`, even if another pod has started to use it since.
         used_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
@@ -114,7 +114,7 @@ class PersistentVolumes:
 
     def resume(self) -> None:
         """Registers the pod as a user of the volumes that were set up before the agent restarted."""
-        # The pod's folder `used` has an entry for each of these volumes.
+        # `provide` has created a subfolder of `used` for each of these volumes, named after the volume.
         with contextlib.suppress(FileNotFoundError):
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 
@@ -148,8 +148,9 @@ class PersistentVolumes:
             from orchestra_agent.volumes.files.ownership import apply_fs_group
 
             on_root_mismatch = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
-            # `mounts` is the folder below which the pod's NFS exports and block devices are mounted.
-            prefix = self._spawner_root if path.parent == self._directory.mounts(self._pod) else ""
+            # The pod's NFS exports and block devices are mounted only in the spawner's mount namespace.
+            is_spawner_mount = path.parent == self._directory.mounts(self._pod)
+            prefix = self._spawner_root if is_spawner_mount else ""
             apply_fs_group(Path(f"{prefix}{path}"), group, skip_if_top_matches=on_root_mismatch)
         link = self._directory.link(pod_volume.name)
         link.parent.mkdir(parents=True, exist_ok=True)
@@ -183,7 +184,10 @@ class PersistentVolumes:
         return self._mount(volume, name) if is_device and source.HasField("local") else self._visible(path)
 
     def _visible(self, path: Path) -> Path:
-        """Resolves a path of the node, and checks that it is the same folder in the spawner's namespace."""
+        """Resolves a path of the node. Raises VolumeFailure if containers would see another folder there.
+
+        That happens if a disk was mounted on the node after the spawner's mount namespace was created.
+        """
         path = path.resolve()
         check_visible(path, self._spawner_root)
         return path
@@ -212,8 +216,8 @@ class PersistentVolumes:
         """
         folder = Path(f"{self._spawner_root}{self._directory.mounts(self._pod)}")
         with contextlib.suppress(FileNotFoundError):
-            # The agent is not in the spawner's mount namespace, so it can remove these mount points with
-            # rmdir. That detaches what is mounted on them there. Source: mount_namespaces(7).
+            # Linux lets a process remove a directory that is a mount point only in another mount namespace,
+            # here the spawner's. The kernel then unmounts it there. Source: mount_namespaces(7).
             for name in os.listdir(folder):
                 (folder / name).rmdir()
             folder.rmdir()

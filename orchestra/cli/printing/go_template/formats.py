@@ -1,6 +1,7 @@
 """Formats values as Go's package fmt does, so that `-o go-template` prints the same as with kubectl.
 
-`to_go_bytes` encodes a string as UTF-8, and turns surrogates back into the invalid bytes that they stand for.
+A Go string may hold bytes that are not valid UTF-8. Here a `str` represents each such byte by a surrogate
+code point, as Python's "surrogateescape" does. `to_go_bytes` returns the bytes of the Go string.
 """
 
 import re
@@ -11,7 +12,7 @@ from orchestra.cli.printing.go_template.tokens import ESCAPES, TemplateError, to
 
 # A verb of printf, such as `%-8.2f`. The groups are the flags, the width, the precision and the letter.
 _VERB: Final = re.compile(r"%([-+ 0]*+)([0-9]{0,3})(?:\.([0-9]{0,3}))?(.?)", re.DOTALL)
-# The backslash escape of each character that has one, such as a tab, for the verb %q.
+# For the verb %q: maps a character such as a tab to its backslash escape. ESCAPES maps "t" to a tab, etc.
 _QUOTED: Final = {character: f"\\{letter}" for letter, character in ESCAPES.items()}
 _TYPES: Final = {bool: "bool", int: "int64", float: "float64", str: "string", list: "list", dict: "map"}
 
@@ -50,7 +51,7 @@ def sprint(*values: Any) -> str:
 def printf(format_string: str, *values: Any) -> str:
     """Fills the verbs of a format with values, as Go's `printf` does.
 
-    Raises: TemplateError for a verb that is not supported, and for values without a verb.
+    Raises: TemplateError for a verb that is not supported, and if there are more values than verbs.
     """
     remaining = deque(values)
 

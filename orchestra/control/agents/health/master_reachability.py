@@ -1,9 +1,11 @@
-"""Reports which masters the connected nodes cannot reach, according to their agents' heartbeats.
+"""Reports which masters (control plane servers) the connected nodes cannot reach.
 
-A *session* is the stream from a node's agent to the leader, the master that runs the controllers. An agent
-that cannot reach the leader connects to another master, which *relays* its session. A session's `relay` is
-the name of that master, or "". The cluster's status lists each node that cannot reach a master as a `Detour`.
-A leader that no node reaches uses `relaying_masters` to choose a successor (see `master/leader_handover.py`).
+A *session* is the stream from a node's agent (its kubelet) to the leader, the master that runs the
+controllers and this code. An agent that cannot reach the leader connects to another master, which *relays*
+its session. A session's `relay` is the name of that master, or "".
+
+If all sessions are relayed because no node can reach the leader, the leader hands its role to one of the
+`relaying_masters` (see `master/leader_handover.py`).
 """
 
 import asyncio
@@ -41,7 +43,7 @@ class MasterReachability:
         """
         is_already_running = self._trying.locked()
         async with self._trying:
-            # `synced` means that the agent has applied the objects that it was sent at the session's start.
+            # A session is `synced` once its agent has processed the initial state, such as the node's pods.
             # `masters` has the masters' addresses as they were last sent to the agent.
             candidates = [
                 session for session in self._sessions if session.synced and len(session.masters) > 1
@@ -51,7 +53,7 @@ class MasterReachability:
             )
             answers = [asyncio.Event() for _ in asked]
             for session, answer in zip(asked, answers, strict=True):
-                # The session sets this event when the agent has reported.
+                # The session sets this event when the agent reports the result of its connection attempts.
                 session.has_tried_masters = answer
                 # A Welcome is the message that lists the masters. It may be sent again during a session.
                 welcome = agent.Welcome(masters=session.masters, try_masters=True)
@@ -62,7 +64,7 @@ class MasterReachability:
                         await answer.wait()
 
     def detours(self) -> Iterator[api.Detour]:
-        """Yields an entry for each node that has failed to reach a master."""
+        """Yields an entry for each node that has failed to reach a master, for display to users."""
         for session in self._sessions:
             if session.heartbeat is not None and session.heartbeat.unreached_masters:
                 reported = session.heartbeat.unreached_masters

@@ -1,8 +1,9 @@
 """Reads which TLS certificates an Ingress or a Gateway requests, and checks whether they can be issued.
 
-An object requests certificates with the annotation `orchestra.dev/certificate`. Its value is the issuer: ACME
-(such as Let's Encrypt), CLUSTER (the cluster's own CA, for private names such as those under .lan), or AUTO,
-which chooses by the host names. `controllers.py` and `issuer.py` call these functions, which do no I/O.
+Orchestra issues certificates itself, much as cert-manager does. An object requests them with the annotation
+`orchestra.dev/certificate` (`https.CERTIFICATE`). Its value is the issuer: `acme` (such as Let's Encrypt),
+`cluster` (the cluster's own CA, for private names such as those under .lan), or `auto`, which chooses by the
+host names. `none` requests nothing. `controllers.py` and `issuer.py` call these functions, which do no I/O.
 """
 
 import re
@@ -18,8 +19,8 @@ from orchestra.pb import networking
 
 # Let's Encrypt's limit for one certificate.
 CERTIFICATE_HOSTS_MAX: Final = 100
-# For how many hosts one object may request certificates. The controller writes the status of all those
-# certificates into one annotation of the object, where it has to fit.
+# For how many hosts one object may request certificates. The status of all its certificates is written into
+# one of its annotations, and the size of annotations is limited.
 OBJECT_HOSTS_MAX: Final = 200
 # The most host names that are collected from one object into `named_hosts`.
 _NAMED_MAX: Final = 10_000
@@ -32,8 +33,8 @@ _PROBLEMS_MAX: Final = 3
 class DesiredCertificates:
     """The certificates that one Ingress or Gateway requests."""
 
-    # All hosts that the object names, even if it requests no certificate. `requesters.py` uses them to decide
-    # which namespace owns each host. Other namespaces get no certificate for that host.
+    # All hosts that the object names, even if it requests no certificate. They matter because only the first
+    # namespace that names a host can get a certificate for it (see `requesters.py`).
     named_hosts: set[str] = field(default_factory=set)
     # AUTO, ACME or CLUSTER. It is "" if the object requests nothing.
     issuer: str = ""
@@ -76,15 +77,15 @@ def _add_secret(desired: DesiredCertificates, where: str, secret: str, hosts: Se
         desired.secrets.setdefault(secret, set()).update(hosts)
 
 
-def _finish(desired: DesiredCertificates, missing: str) -> DesiredCertificates:
-    """Enforces the limit of hosts. `missing` is the explanation for an object that names no Secret."""
-    # This is false if a requested host is missing from `named_hosts`, which was cut off at _NAMED_MAX.
-    is_named = all(hosts <= desired.named_hosts for hosts in desired.secrets.values())
-    if not is_named or sum(map(len, desired.secrets.values())) > OBJECT_HOSTS_MAX:
+def _finish(desired: DesiredCertificates, why_no_secret: str) -> DesiredCertificates:
+    """Adds a problem if the object requests certificates for too many hosts, or for none."""
+    # `named_hosts` has every requested host, unless the object exceeds _NAMED_MAX.
+    is_truncated = not all(hosts <= desired.named_hosts for hosts in desired.secrets.values())
+    if is_truncated or sum(map(len, desired.secrets.values())) > OBJECT_HOSTS_MAX:
         desired.secrets.clear()
         desired.problems = [f"one object may ask for certificates for at most {OBJECT_HOSTS_MAX} hosts"]
     elif not desired.secrets and not desired.problems:
-        desired.problems.append(f"a certificate is asked for, but {missing}")
+        desired.problems.append(f"a certificate is asked for, but {why_no_secret}")
     return desired
 
 
@@ -97,7 +98,7 @@ def of_ingress(ingress: networking.Ingress, is_served_by_orchestra: bool) -> Des
         return desired
     for index, entry in enumerate(spec.tls):
         _add_secret(desired, f"spec.tls[{index}]", entry.secretName, entry.hosts)
-    return _finish(desired, "spec.tls has no entry with hosts and a secretName")
+    return _finish(desired, why_no_secret="spec.tls has no entry with hosts and a secretName")
 
 
 def _json_objects(parent: object, name: str) -> list[dict[str, Any]]:
@@ -129,7 +130,7 @@ def of_gateway(
             _add_secret(
                 desired, where, str(first.get("name", "")) if is_secret else "", [host] if host else []
             )
-    return _finish(desired, "no listener has the protocol HTTPS")
+    return _finish(desired, why_no_secret="no listener has the protocol HTTPS")
 
 
 def resolve_issuer(asked: str, hosts: Iterable[str]) -> str:

@@ -4,6 +4,8 @@ That proxy runs on the nodes, and serves Ingresses and the routes of the Gateway
 the diagnosis of why requests through them fail, and `services.py` calls it for their backends. The policies
 are evaluated by `objects/traffic`, in which a `PolicyEvaluator` is a set of policies and namespaces, and a
 `TrafficEndpoint` is the source or the destination of a connection.
+
+NetworkPolicies treat the proxy as if it were a pod in kube-system (the constant SYSTEM).
 """
 
 from functools import cached_property, partial
@@ -44,6 +46,7 @@ class ProxyPolicies:
 
     def __init__(self, sources: InsightSources) -> None:
         self._sources = sources
+        # The control plane's shared informers, which cache the cluster's objects by kind.
         self._informers = sources.hub.informers
         self._policies = self._informers.of(kinds.NETWORK_POLICY)
         # By namespace: an index that finds the policies which select a pod.
@@ -58,22 +61,20 @@ class ProxyPolicies:
             return None
         ip_version = 6 if ":" in address else 4
         connection = PolicyConnection(self._proxy, pod_endpoint(pod), "TCP", port, ip_version)
-        # For policies, the proxy counts as a pod of kube-system, so namespace selectors need that namespace.
-        system = self._informers.find(kinds.NAMESPACE, "", SYSTEM)
+        # The policies' namespace selectors are matched against the labels of the proxy's namespace.
+        system = self._informers.find(kinds.NAMESPACE, namespace="", name=SYSTEM)
         isolating = []
         # NetworkPolicies are additive, so they can be evaluated one at a time.
         for name in names:
-            # All tasks that compute long API responses share a time budget in each event loop iteration. If
-            # it is spent, this waits for a later iteration.
+            # Lets other tasks run if this event loop iteration has used up its time for API responses.
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
-            # The evaluator gets one policy, no pods, and the namespace kube-system.
-            evaluate = partial(
-                PolicyEvaluator([policy], (), () if system is None else [system]).verdict, connection
+            evaluator = PolicyEvaluator([policy], pods=(), namespaces=() if system is None else [system])
+            is_large = policy.ByteSize() > _SMALL_POLICY_BYTES
+            verdict = await compute_in_thread_if(
+                is_large, partial(evaluator.verdict, connection), queue_name="insight"
             )
-            # "insight" names the queue in which the work waits for a thread.
-            verdict = await compute_in_thread_if(policy.ByteSize() > _SMALL_POLICY_BYTES, evaluate, "insight")
             # ALLOWED: a rule of this policy admits the connection. DENIED: the policy isolates the pod, and
             # none of its rules does. Any other reason means that the policy does not apply.
             if verdict.ingress.reason is Reason.ALLOWED:
@@ -86,16 +87,16 @@ class ProxyPolicies:
         # A long list is cut short, as in `a, b, c and 7 more`.
         policy_names = abbreviated_list(isolating)
         text = f"No rule of the {which} {policy_names} lets the proxy reach port {port} of its pods."
-        # BAD means that requests fail. Only users who may list the namespace's NetworkPolicies see the text.
-        return Observation(pb.BAD, text, (listing(kinds.NETWORK_POLICY, namespace),), _ADVICE)
+        # Only users who may list the namespace's NetworkPolicies see the text. BAD means that requests fail.
+        may_list_policies = listing(kinds.NETWORK_POLICY, namespace)
+        return Observation(pb.BAD, text, required_permissions=(may_list_policies,), advice=_ADVICE)
 
     async def _selections_of(self, namespace: str) -> PolicySelections:
         if namespace not in self._selections:
             selections = self._selections[namespace] = PolicySelections()
             for name in self._policies.names(namespace):
                 await yield_if_due(for_response=True)
-                # A change from None adds the policy to the index.
-                selections.policy_changed(None, self._policies.get(namespace, name))
+                selections.policy_changed(old=None, new=self._policies.get(namespace, name))
         return self._selections[namespace]
 
     @cached_property
@@ -108,8 +109,9 @@ class ProxyPolicies:
         edge = self._sources.edge()
         proxy_nodes = [] if edge is None else edge.proxies.selected_nodes
         for name in proxy_nodes:
-            node = self._informers.find(kinds.NODE, "", name)
+            node = self._informers.find(kinds.NODE, namespace="", name=name)
             if node is not None and node.spec.podCIDRs:
-                # The first endpoint is the node's proxy. PROXY_ENDPOINT is a proxy without a node or address.
+                # This yields the node's proxy first.
                 return next(proxy_and_dns_endpoints(node), PROXY_ENDPOINT)
+        # This endpoint has the proxy's namespace and labels, but no IP address for an ipBlock to match.
         return PROXY_ENDPOINT

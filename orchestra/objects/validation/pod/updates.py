@@ -3,9 +3,9 @@
 The method is that of Kubernetes' ValidatePodUpdate: undo each allowed change in a copy of the new spec, and
 report every difference from the old spec that remains.
 
-`errors.lenient` is for rules of Kubernetes that Orchestra 0.4.0 did not enforce. A write that breaks such a
-rule is rejected by the Kubernetes REST API. Orchestra's own gRPC API by default accepts it with a warning, so
-that existing manifests keep working.
+Orchestra has two APIs: a Kubernetes-compatible REST API, and its own gRPC API. An error that is added to
+`errors.lenient` fails a REST request, but by default is only a warning over gRPC. That is for rules which the
+earlier release 0.4.0 did not enforce, so that manifests written for it keep working.
 """
 
 from typing import Literal
@@ -72,8 +72,8 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
 
 def _forbid_change(errors: FieldErrors, path: str) -> None:
     why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}"
-    # The error names the changed field. REST clients get the path `spec` instead, as in
-    # Kubernetes.
+    # gRPC clients get the error at the changed field's `path`. REST clients get it at `spec`, as Kubernetes
+    # reports it.
     errors.with_kubernetes_path(path, "spec").forbidden(path, why)
 
 
@@ -100,17 +100,18 @@ def _revert_node_selection(errors: FieldErrors, reverted: core.PodSpec, old: cor
         fills_empty_term = term.ByteSize() and not old_term.ByteSize()
         if not only_appends or fills_empty_term:
             errors.invalid(f"{path}[{index}]", term, "only additions are allowed (no mutations or deletions)")
-    copy_field("nodeAffinity", reverted.affinity, old.affinity)
+    copy_field("nodeAffinity", target=reverted.affinity, source=old.affinity)
     if reverted.affinity == old.affinity:
-        copy_field("affinity", reverted, old)
+        # Protobuf distinguishes an empty message from an absent one, so copy the field's presence too.
+        copy_field("affinity", target=reverted, source=old)
 
 
 def _validate_fencing_annotation(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
-    """Forbids changing the annotation orchestra.dev/at-most-one on a StatefulSet's pod while it is in effect.
+    """Forbids changing the annotation orchestra.dev/at-most-one on a fenced pod of a StatefulSet.
 
-    The annotation "fences" the pod: if its node is unreachable, the control plane does not replace it while
-    it may still be running there. The node reads the annotation only when the pod starts, and the control
-    plane must act on the same value. POD_NAME_LABEL is a label that a StatefulSet puts on each of its pods.
+    Fencing is an Orchestra feature that this annotation turns on: if the pod's node is unreachable, the pod
+    is not replaced while it may still be running there. The node reads the annotation only when the pod
+    starts, and the control plane must act on the same value. Only a StatefulSet's pods have POD_NAME_LABEL.
     """
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
     if is_changed and is_fenced(old) and POD_NAME_LABEL in old.metadata.labels:
@@ -156,8 +157,8 @@ def _revert_images(errors: FieldErrors, reverted: core.PodSpec, old: core.PodSpe
                 if old_container.HasField("image"):
                     container.image = old_container.image
                 elif not old_container.HasField("imagePullPolicy"):
-                    # If this update gives the container its first image, defaulting has also set
-                    # imagePullPolicy, which must not count as a forbidden change.
+                    # In Orchestra a container may have no image. If this update sets one, defaulting has also
+                    # set imagePullPolicy, which must not count as a forbidden change.
                     container.ClearField("imagePullPolicy")
 
 

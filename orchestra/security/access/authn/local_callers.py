@@ -1,12 +1,13 @@
-"""Authenticates local callers: root and the master's own Unix user need no credentials on its machine.
+"""Authenticates callers on the same machine as the master (Orchestra's API server), without credentials.
 
-The Unix user alone is not proof. Pods run as those users too, on the same network. So does the agent (the
-node daemon), which relays connections from other clients, as for `kubectl port-forward` and node ports.
+Root and the Unix user that runs the master are trusted as cluster administrators. But the uid alone is not
+proof. A pod can run with one of those uids, in the machine's network namespace. So can the node agent (the
+kubelet), which relays the connections of other clients, as for `kubectl port-forward` and node ports.
 
-Pods and agents therefore carry a tag: a lowered value of the otherwise unused resource limit RLIMIT_LOCKS,
-which a pod cannot raise again (see the agent's process_tags.py). A connection is trusted only if /proc shows
-that a host process holds it, which is a process without a tag and outside of any container.
-`authenticator.py` calls this module.
+Pods and node agents therefore carry a *tag*: a lowered value of RLIMIT_LOCKS, a resource limit that Linux no
+longer enforces (see the agent's process_tags.py). For a pod the hard limit is lowered too, so it cannot
+remove its tag. A connection is trusted only if /proc shows that a *host process* holds it, which is a process
+without a tag and outside of any container. `authenticator.py` calls this module.
 """
 
 import asyncio
@@ -60,11 +61,12 @@ class LocalCallers:
         return self._check_most_recent(*addresses) or await asyncio.to_thread(self._search, *addresses)
 
     def _check_most_recent(self, local_address: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
-        """Checks only the process that was last added to `_recent_pids`, on the event loop.
+        """Checks only the process that was last added to `_recent_pids`.
 
-        That is faster than a thread, which has to wait for the GIL after each system call on a busy loop.
+        This short check runs on the event loop. In a thread it would be slower, because the thread would
+        compete with the event loop for the GIL after each system call.
         """
-        # Looks up the uid and the inode of the client's socket, without the slow fallback to /proc/net.
+        # Asks the kernel for the uid and the inode of the client's socket. Reading /proc/net is too slow.
         owner = peer_socket_owner(local_address, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None
@@ -81,8 +83,8 @@ class LocalCallers:
             return None
         if owner.uid != os.geteuid():
             # The socket is root's, and this master cannot read the file descriptors of root's processes. So
-            # it trusts the socket only if all of root's processes are host processes, or have exited since
-            # the listing. The second number after "Uid:" is the effective user.
+            # it trusts the socket only if each of root's processes is a host process, or has just exited and
+            # so has no limits to read. The second number after "Uid:" is the effective user.
             roots = [pid for pid in _all_pids() if _proc_field(pid, "status", b"Uid:")[1:2] == [b"0"]]
             is_trusted = bool(roots) and all(_is_host_process(pid) or not _lock_limits(pid) for pid in roots)
             return _local_user(0) if is_trusted else None
@@ -118,9 +120,14 @@ def _lock_limits(pid: int | str) -> list[bytes]:
 
 
 def _has_no_tag(pid: int) -> bool:
-    """Whether a process has no tag. A limit that the master also has is the machine's default, not a tag."""
-    tag = _lock_limits(pid)
-    return tag == _UNLIMITED or (bool(tag) and tag[0] == tag[1] and tag == _lock_limits("self"))
+    """Whether a process has no tag: its RLIMIT_LOCKS is unlimited, or is the machine's default.
+
+    A finite value counts as the default if its soft and hard limit are equal, and this master has the same.
+    """
+    limits = _lock_limits(pid)
+    return limits == _UNLIMITED or (
+        bool(limits) and limits[0] == limits[1] and limits == _lock_limits("self")
+    )
 
 
 def _is_host_process(pid: int) -> bool:
@@ -159,6 +166,7 @@ def _has_open_file(pid: int, link: str, descriptors_max: int | None) -> bool:
 
 @cache
 def _local_user(uid: int) -> User:
+    """Returns the API user system:local:NAME for a Unix user. Its groups include system:masters."""
     try:
         name = pwd.getpwuid(uid).pw_name
     except KeyError:

@@ -214,7 +214,7 @@ class NodeRootfs(Serializable):
         import select
 
         if self.mountinfo < 0:
-            self.mountinfo = os.open(mountinfo.OWN, os.O_RDONLY | os.O_CLOEXEC)
+            self.mountinfo = os.open(mountinfo.SELF_MOUNTINFO, os.O_RDONLY | os.O_CLOEXEC)
         else:
             poll = select.poll()
             poll.register(self.mountinfo, select.POLLPRI)

@@ -1,15 +1,13 @@
-"""Parses /proc/PID/mountinfo, for all parts of the node agent.
+"""Parses /proc/PID/mountinfo, the kernel's table of a process's mounts.
 
-It is in the package of the spawner (the process that runs containers), because the spawner may import nothing
-from the rest of the agent. Paths are decoded as `os` decodes them, so that a path with any bytes can be
-passed back to the kernel.
+Paths are decoded with `os.fsdecode`, so that a path with any bytes can be passed back to the kernel.
 
 Source: proc_pid_mountinfo(5); the kernel's fs/proc_namespace.c.
 """
 
 import os
 
-OWN = "/proc/self/mountinfo"
+SELF_MOUNTINFO = "/proc/self/mountinfo"
 # The kernel appends this to the root of a bind mount whose source was removed. No real path has "//".
 _DELETED = b"//deleted"
 # The optional fields come after this many fixed ones, and end with a field "-".
@@ -67,12 +65,12 @@ def parse(table: bytes) -> list[Mount]:
         try:
             mounts.append(Mount(line))
         except ValueError:
-            # The end of the table, or the rest of an option in which a file system has left a line break.
+            # Skip the empty last line, and fragments of lines: a mount option may contain a raw newline.
             continue
     return mounts
 
 
-def read(file: str | int = OWN) -> list[Mount]:
+def read(file: str | int = SELF_MOUNTINFO) -> list[Mount]:
     """Reads mountinfo from a path, or from the start of a descriptor, which stays open. Raises: OSError."""
     with open(file, "rb", buffering=0, closefd=isinstance(file, str)) as table:
         table.seek(0)

@@ -1,13 +1,15 @@
 """Finds every process of a container without cgroups, even after setsid or a double fork.
 
-Each container has a "tag", which consists of the "node tag" (a random number for the node) and a counter. It
-is stored in the resource limit RLIMIT_LOCKS, which the kernel ignores since Linux 2.4.25, which fork and exec
-pass on, and which any process may lower. So the processes that a dead spawner (the parent of all containers)
-has left can be distinguished from everything else on the machine.
+Each container has a "tag", which consists of the "node tag" (a random number for the node) and a counter that
+numbers the node's containers. It is stored in the resource limit RLIMIT_LOCKS, which the kernel ignores since
+Linux 2.4.25, which fork and exec pass on, and which any process may lower. So a container's processes can be
+found even after a crash of the spawner, the process that starts the node's containers.
 
-The soft limit holds the counter. The node tag may be too large for a limit, so the hard limit holds a smaller
-number that is derived from it, the "node mark". A tag thus cannot be read back from a process. Processes are
-compared by their "mark" instead, which is `node_mark << COUNTER_BITS | counter`.
+- The soft limit is the counter.
+- The hard limit is the "node mark": a 31-bit hash of the node tag, which itself may be too large for a limit.
+
+The hash cannot be reversed, so a tag cannot be read back from a process. Processes are compared by their
+"mark" instead, which is `node_mark << COUNTER_BITS | counter`.
 
 Source: getrlimit(2), RLIMIT_LOCKS; the kernel's asm/resource.h, RLIM_INFINITY.
 """
@@ -56,7 +58,7 @@ def mark_of(tag: int) -> int:
 def mark_from(soft: int, hard: int) -> int:
     """Returns the mark of a process with these limits, or 0 for a process without a tag."""
     if soft == hard > _COUNTER_RANGE:
-        # Containers that version 0.3.0 has started have the whole tag as both limits.
+        # Orchestra 0.3.0 stored the whole tag in both limits. Its containers may still run after an upgrade.
         return mark_of(hard)
     is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_MARKS
     return hard << COUNTER_BITS | soft if is_tag else 0
@@ -76,17 +78,18 @@ def mark_spawner(node_tag: int) -> None:
 def tag_as_relay(is_relay: bool) -> None:
     """Makes an API server on this machine require credentials from this process, or undoes that.
 
-    The API server needs no credentials from a local process of root or of its own Unix user, unless that
-    process's soft RLIMIT_LOCKS has been lowered. The node's daemon passes True, which sets that limit to 0,
-    because it relays other programs' connections (as for port-forward), and they must not get this access.
-    Its child process that joins the node to the cluster inherits the 0, and passes False to regain access.
+    This is a second use of RLIMIT_LOCKS, unrelated to the tags of containers. Orchestra's API server trusts
+    local processes of root and of its own Unix user without credentials, unless their soft limit is lowered.
+    A process that relays the connections of other programs, as for port-forward, must not pass that trust on
+    to them. So it calls this with True, which sets the soft limit to 0. A child process inherits the 0, and
+    can call this with False to be trusted again.
     """
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
 
 
 def spawners(node_tag: int) -> list[int]:
-    """Returns the pids of the node's spawner, and of its children that are not containers yet."""
+    """Returns the pids of the node's spawner, and of its forked children that have yet to call `set_tag`."""
     node_mark = _node_mark(node_tag)
     pids = []
     for name in os.listdir("/proc"):
@@ -149,7 +152,7 @@ def leftovers(node_tag: int) -> list[int]:
     return [pid for pid, mark in tagged_processes() if mark >> COUNTER_BITS == node]
 
 
-def kill(pid: int, tag: int, number: int = signal.SIGKILL) -> None:
+def kill(pid: int, tag: int, signal_number: int = signal.SIGKILL) -> None:
     """Signals a process after checking that its pid has not been reused.
 
     `tag` is a container's tag, or a node tag, which matches all of the node's containers and its spawner.
@@ -162,7 +165,7 @@ def kill(pid: int, tag: int, number: int = signal.SIGKILL) -> None:
         soft, hard = _limits(pid)
         mark = mark_from(soft, hard)
         if mark == mark_of(tag) or _node_mark(tag) in (mark >> COUNTER_BITS, soft):
-            syscalls.pidfd_send_signal(fd, number)
+            syscalls.pidfd_send_signal(fd, signal_number)
     except OSError:
         pass
     finally:
@@ -170,7 +173,10 @@ def kill(pid: int, tag: int, number: int = signal.SIGKILL) -> None:
 
 
 def usage(pid: int) -> tuple[int, int, int]:
-    """Returns (CPU milliseconds, resident bytes, process count) of one process, or zeros if it has ended."""
+    """Returns (CPU milliseconds, resident bytes, 1) for a process, or zeros if it has ended.
+
+    The last item lets a caller count processes by summing the results.
+    """
     try:
         with open(f"/proc/{pid}/stat", "rb") as stat:
             fields = stat.read().rpartition(b")")[2].split()
@@ -200,11 +206,11 @@ def program_of(pid: int) -> str:
         return ""
 
 
-def signal_session(session: int, tag: int, number: int) -> bool:
+def signal_session(session: int, tag: int, signal_number: int) -> bool:
     """Signals the processes of one session in a container. Returns whether there were any."""
     found_any = False
     for pid in members(tag):
         if session_of(pid) == session:
             found_any = True
-            kill(pid, tag, number)
+            kill(pid, tag, signal_number)
     return found_any

@@ -12,7 +12,8 @@ from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.codec.content import content_of
 from orchestra.pb import custom
 
-# The limit for all patterns of one route, in RE2's instructions. Compiling that many takes about 30 ms.
+# The limit for the total size of one route's patterns. The regex library RE2 compiles a pattern to a program,
+# and measures its size in instructions.
 INSTRUCTIONS_MAX: Final = 60_000
 _TYPE: Final = "RegularExpression"
 
@@ -23,7 +24,7 @@ class _TooManyInstructions(Exception):
 
 def has_patterns(route: custom.CustomObject) -> bool:
     """Whether a route may have a regular expression. It searches the JSON text without parsing it."""
-    # `content` is the JSON of the object's spec and status, which `content_of` parses.
+    # `content` is the object's spec and status, as JSON bytes.
     return _TYPE.encode() in route.content
 
 
@@ -40,7 +41,7 @@ def compile_ahead(route: custom.CustomObject) -> None:
     with suppress(_TooManyInstructions):
         for pattern in _patterns(content_of(route).get("spec")):
             with suppress(PatternError):
-                # The callback is told the cost of compiling, in instructions, and stops it by raising.
+                # This passes the pattern's size to `count_instructions`, and lets its exception propagate.
                 compile_pattern(pattern, count_instructions)
 
 

@@ -49,8 +49,8 @@ class NamespaceLifecycle(LookupPlugin):
 class PodSecurity(LookupPlugin[core.Pod]):
     """Enforces the namespace's Pod Security level, and records the level in an annotation on the pod.
 
-    An update is checked only if it adds a container, changes an image, or changes the annotations with which
-    a pod asks Orchestra for a node's devices or files.
+    An update is checked only if it adds a container, changes an image, or changes Orchestra's annotations for
+    access to the node: DEVICES_ANNOTATION (its devices) and NODE_FILES (its file system).
     """
 
     kinds = (POD,)
@@ -61,21 +61,20 @@ class PodSecurity(LookupPlugin[core.Pod]):
         pod = request.obj
         if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
-        # `mirrored_hash` returns the annotation kubernetes.io/config.mirror, which marks a mirror pod. The
-        # context variable AUTHOR says who is writing, and `is_exempt` marks the parts of Orchestra that
-        # bypass admission webhooks and admission policies.
-        if mirrored_hash(pod) and AUTHOR.get().is_exempt:
-            # This is the mirror pod of Orchestra's built-in Ingress proxy, which runs as a static pod.
-            # Rejecting the mirror pod would not stop the proxy, but only hide it from users.
+        is_mirror_pod = bool(mirrored_hash(pod))
+        # AUTHOR is a context variable with the writer's identity. Only Orchestra's own code can be exempt.
+        if is_mirror_pod and AUTHOR.get().is_exempt:
+            # A static pod runs whether or not its mirror pod is admitted. A rejection would only hide it from
+            # users.
             return
         namespace = await self._lookups.get(request, NAMESPACE, request.namespace)
-        level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, "enforce")
+        level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, mode="enforce")
         if level != PRIVILEGED:
             # `run_pure_step` runs the check in a thread if the pod is large.
             if violated := await request.run_pure_step(partial(violations, pod, level)):
                 raise request.forbidden(f"violates {violated}")
-            # In Orchestra a container may have no image, and run a program that is installed on the node. The
-            # annotation CONFINED makes the node hide most of its other files from such a container.
+            # Unlike in Kubernetes, a container may have no image, and then runs on the node's file system.
+            # This annotation tells the node to hide most of that file system, except programs and libraries.
             pod.metadata.annotations[CONFINED] = level
 
 
@@ -83,7 +82,6 @@ def _security_relevant_parts(pod: core.Pod) -> tuple[int, list[str], dict[str, s
     """Returns the updatable parts of a pod that decide which programs run, and with which privileges."""
     spec = pod.spec
     annotations = pod.metadata.annotations
-    # The annotations with which the pod asks for a node's devices or files.
     requested = {
         key: value for key, value in annotations.items() if key.startswith((DEVICES_ANNOTATION, NODE_FILES))
     }

@@ -1,8 +1,10 @@
 """Plans the *task* in progress on a volume: a move, a restore, a snapshot or a failover.
 
-The module `planner` calls these pure functions. The task is part of the volume's record (`Copies`), an
-annotation of the PersistentVolume. A user's request has the stage `ASKED`. Once `_admit` has accepted it, it
-passes through up to three stages:
+Orchestra's built-in provisioner keeps each volume in a directory on one node, and can copy it to other nodes.
+The module `planner` calls these pure functions. The task is part of the volume's *record* (`Copies`), an
+annotation of the PersistentVolume. The module that defines the record is imported as `record`.
+
+A user's request has the stage `ASKED`. Once `_admit` has accepted it, it passes through up to three stages:
 
 - `COPYING`, while the pods run. A move makes a first, inconsistent copy (a *draft*) on the task's node, and
   a restore copies the snapshot there. A snapshot task consists of this stage only.
@@ -10,8 +12,9 @@ passes through up to three stages:
 - `INSTALLING`: the copy becomes the volume's data on the task's node. Any data that was there is kept as a
   snapshot. A failover, which the module `failovers` starts, has only this stage and installs the replica.
 
-During the last two stages the volume is *on hold*, so that no pod starts with it. The removal of a snapshot
-is a task too, and ends when it is accepted. A *chore* (`Cleanup`) is clean-up that a node does later.
+During the last two stages the volume is *on hold*, so that no pod starts with it. A *chore* (`Cleanup`) is
+clean-up that a node does later. A task that removes a snapshot has none of these stages: `_admit` drops the
+snapshot from the record, and adds a chore that deletes its files.
 
 The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
 `move_groups` coordinates. A `Write` step stores the changed record, a `RunJob` step sends commands to the
@@ -27,9 +30,10 @@ nanoseconds are those of the monotonic clock, and `observed.wall_seconds` is the
 
 A volume's directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last
 complete copy of it (such as the replica), and those of the snapshots. A `Copy` is the record's entry for a
-snapshot or the replica: its name, node, folder and time. `observed.new_snapshot` only builds such an entry.
-A chore has a node, a description of the data, and the folders to `remove`. If its `keep` is set to a `Copy`,
-the node's outdated data of the volume becomes that snapshot or replica.
+snapshot or the replica: its name, node, folder and time. `observed.new_snapshot` only builds such an entry,
+and `copies.named` finds one. A chore has a node, a description of the data, and the folders to `remove`. A
+chore with a `Copy` in `keep` preserves the node's old data of the volume in the folder `keep.folder`, and
+then adds that `Copy` to the record.
 """
 
 from dataclasses import replace
@@ -81,7 +85,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     is_irreversible = task.stage == record.INSTALLING and (
         task.node == observed.node or not observed.is_connected(observed.node)
     )
-    # A user may still cancel an irreversible task if it is stuck, in order to restore a snapshot elsewhere.
+    # A stuck task can be cancelled even then. Otherwise it would block every other task, such as a restore.
     is_stuck = give_up_ns is not None and give_up_ns <= observed.now_ns
     if task.cancelled and (is_stuck or not is_irreversible):
         return give_up(observed, "it was cancelled")
@@ -114,7 +118,7 @@ def _incoming_folder(task: Task) -> str:
 def _source(observed: VolumeObserved, copies: Copies, task: Task) -> Copy:
     """Returns the data that the task copies: the snapshot of a restore, or else the volume's live data."""
     restored = copies.named(task.name) if task.verb == record.RESTORE else None
-    return restored or Copy("", observed.node, DATA_FOLDER, observed.wall_seconds)
+    return restored or Copy(name="", node=observed.node, folder=DATA_FOLDER, time=observed.wall_seconds)
 
 
 def _blocking_chores(copies: Copies, task: Task) -> list[Cleanup]:
@@ -135,7 +139,8 @@ def _problem(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str,
         if (lost_ns := observed.lost_since_ns(node)) is not None:
             timeout_ns = NODE_TIMEOUT_NS if task.stage == record.COPYING else NODE_TIMEOUT_ON_HOLD_NS
             return f'node "{node}" is not connected', lost_ns + timeout_ns
-    failures = observed.failures.get(_job(task)) or observed.failures.get(cleanup.job_of(task.node))
+    node_chores_job = cleanup.job_of(task.node)
+    failures = observed.failures.get(_job(task)) or observed.failures.get(node_chores_job)
     if failures is None:
         return "", None
     is_permanent = failures.agent_errors >= AGENT_ERRORS_MAX or failures.tries >= TRIES_MAX
@@ -225,6 +230,7 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     if _blocking_chores(copies, task):
         return Wait()
     if task.stage == record.INSTALLING:
+        # INSTALL renames any existing DATA_FOLDER to `target`, and then `source` to DATA_FOLDER.
         folder = _displaced_data_snapshot(observed, task).folder
         commands = observed.command(
             task.node, CopyCommand.INSTALL, task=task.id, source=_incoming_folder(task), target=folder
@@ -234,7 +240,7 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
             RunJob(_job(task), [commands], partial(_record_install, observed, copies, task))
         )
     if task.ready == task.stage:
-        # The copying of this stage is done. Wait until the volumes that move with this one have caught up.
+        # `_record_copy` has set `ready`: this stage's copy is done. Wait for the volumes that move with it.
         return Wait() if move_groups.is_ahead(observed, task) else _next_stage(observed, copies, task)
     if task.stage == record.STOPPING:
         # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold,
@@ -287,7 +293,8 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
         task.ready = task.stage
         return Write(copies)
     source = _source(observed, copies, task)
-    # The replica's checksum is not compared, because its files may be newer than its entry in the record.
+    # A restore verifies the snapshot's checksum. The replica is exempt, because a periodic copy may have
+    # replaced its files before the record was updated.
     if source.name != REPLICA and source.checksum not in ("", result.checksum) and not task.force:
         return give_up(
             observed, "the snapshot's files have changed since it was taken (use --force to take them)"
@@ -308,7 +315,7 @@ def _next_stage(observed: VolumeObserved, copies: Copies, task: Task) -> Write:
 
 
 def begin_install(copies: Copies, task: Task) -> Write:
-    """Enters the stage INSTALLING. A replica on the task's node is used up, and leaves the record."""
+    """Enters the stage INSTALLING. A replica on the task's node is dropped from the record."""
     copies.task = task
     task.stage = record.INSTALLING
     task.pods = []
@@ -321,6 +328,7 @@ def begin_install(copies: Copies, task: Task) -> Write:
 
 def _displaced_data_snapshot(observed: VolumeObserved, task: Task) -> Copy:
     """Returns the snapshot under which the install keeps any data that is already on the task's node."""
+    # A "found" snapshot holds data that was unexpectedly on a node that is not the volume's current one.
     name = "before-restore" if task.node == observed.node else "found"
     return observed.new_snapshot(f"{name}-{task.id}", task.node, task.id)
 
@@ -333,8 +341,7 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
         copies.snapshots.append(aside)
         task.summary += f"; the data that was there is snapshot {aside.name}"
     if task.verb == record.RESTORE and task.node == observed.node:
-        # `new_data` records that the data was replaced, by increasing a version number in an annotation of
-        # the PersistentVolume (see `objects/volumes/versions.py`).
+        # `new_data` makes the Write note in the PersistentVolume that its data has been replaced.
         return replace(
             _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
         )
@@ -351,6 +358,7 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     copies.chores.append(chore)
     copies.chores.append(Cleanup(task.node, "what was left of earlier copies", [COPY_FOLDER]))
     done = _succeed(copies, task, "VolumeMoved", f"has moved from node {observed.node} to {task.node}")
+    # With `node`, the Write also assigns the PersistentVolume to the task's node.
     return replace(done, node=task.node, new_data=True)
 
 
