@@ -327,7 +327,9 @@ OUTPUT = Flag(
     "o",
 )
 NO_HEADERS = Flag("no-headers", "Print no header line.", type="bool")
-MANAGED_FIELDS = Flag("show-managed-fields", "Keep metadata.managedFields in json and yaml.", type="bool")
+SHOW_MANAGED_FIELDS = Flag(
+    "show-managed-fields", "Keep metadata.managedFields in json and yaml.", type="bool"
+)
 QUIET = Flag("quiet", "Print only the container's output, and no hints.", "q", type="bool")
 FIELD_MANAGER = Flag("field-manager", "The name under which the change is recorded.")
 VALIDATE = Flag(

@@ -18,10 +18,10 @@ from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
     FILENAME,
-    MANAGED_FIELDS,
     OUTPUT,
     RECURSIVE,
     SELECTOR,
+    SHOW_MANAGED_FIELDS,
     Flag,
 )
 from orchestra.cli.printing.names import object_name
@@ -44,8 +44,7 @@ FLAGS = (
         "Change only the manifests of -f, to print them with -o. The cluster is not changed.",
         type="bool",
     ),
-    # The flag --show-managed-fields.
-    MANAGED_FIELDS,
+    SHOW_MANAGED_FIELDS,
     OUTPUT,
     RECURSIVE,
     SELECTOR,

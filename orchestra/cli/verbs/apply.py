@@ -11,10 +11,10 @@ from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
     FILENAME,
-    MANAGED_FIELDS,
     OUTPUT,
     RECURSIVE,
     SELECTOR,
+    SHOW_MANAGED_FIELDS,
     VALIDATE,
     Flag,
 )
@@ -107,7 +107,7 @@ COMMANDS = (
             SELECTOR,
             DRY_RUN,
             OUTPUT,
-            MANAGED_FIELDS,  # The flag --show-managed-fields.
+            SHOW_MANAGED_FIELDS,
             FIELD_MANAGER,
             SERVER_SIDE,
             FORCE_CONFLICTS,

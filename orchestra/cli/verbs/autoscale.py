@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, OUTPUT, RECURSIVE, SHOW_MANAGED_FIELDS, Flag
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
@@ -160,8 +160,7 @@ COMMANDS = (
             Flag("name", "The autoscaler's name (default: the workload's name)."),
             OUTPUT,
             RECURSIVE,
-            # This is --show-managed-fields.
-            MANAGED_FIELDS,
+            SHOW_MANAGED_FIELDS,
         ),
         """
         # Between 2 and 10 pods, which use 80% of the cpu that they request

@@ -17,9 +17,9 @@ from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
     FILENAME,
-    MANAGED_FIELDS,
     OUTPUT,
     RECURSIVE,
+    SHOW_MANAGED_FIELDS,
     VALIDATE,
     Flag,
 )
@@ -147,8 +147,7 @@ async def _create_priority_class(session: Session) -> int:
     return 0
 
 
-# MANAGED_FIELDS is the flag --show-managed-fields.
-_COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
+_COMMON_FLAGS = (DRY_RUN, OUTPUT, SHOW_MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 _DEPLOYMENT_FLAGS = (
     *_COMMON_FLAGS,
     Flag("image", "The image to run; each one gets a container of its own.", type="list"),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.generated import parse_key_values
@@ -157,8 +157,7 @@ ACCESS_COMMANDS = (
             f"create {word}",
             f"Create a {kind.kind}.",
             "NAME [options]",
-            # MANAGED_FIELDS is --show-managed-fields.
-            (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, *flags),
+            (DRY_RUN, OUTPUT, SHOW_MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, *flags),
             f"orchestra create {word} {example}",
             partial(_create_object, kind),
         )

@@ -8,7 +8,7 @@ import ssl
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources import config_sources as sources
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
@@ -118,7 +118,7 @@ async def _create_docker_registry_secret(session: Session) -> int:
 _COMMON_FLAGS = (
     DRY_RUN,
     OUTPUT,
-    MANAGED_FIELDS,  # The flag --show-managed-fields.
+    SHOW_MANAGED_FIELDS,
     FIELD_MANAGER,
     VALIDATE,
     Flag("append-hash", "Add a hash of the content to the name.", type="bool"),

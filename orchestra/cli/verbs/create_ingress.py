@@ -10,7 +10,7 @@ from typing import Final
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
@@ -90,7 +90,7 @@ INGRESS_COMMANDS = tuple(
             # kubectl's flags --dry-run, --output, --show-managed-fields, --field-manager and --validate.
             DRY_RUN,
             OUTPUT,
-            MANAGED_FIELDS,
+            SHOW_MANAGED_FIELDS,
             FIELD_MANAGER,
             VALIDATE,
             # A flag of type "array" may be repeated, and its values are not split at commas.

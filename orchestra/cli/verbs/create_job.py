@@ -2,13 +2,13 @@
 
 Unlike with kubectl, --image is optional: without an image, the command runs from the node's own file system.
 `create.py` registers the commands. The module `generated` has helpers for commands that build an object from
-flags. The flag MANAGED_FIELDS is --show-managed-fields. With `takes_command`, the words after `--` are the
-container's command, and the `Session` (one run of the CLI) has them in `trailing_arguments`.
+flags. With `takes_command`, the words after `--` are the container's command, and the `Session` (one run of
+the CLI) has them in `trailing_arguments`.
 """
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
@@ -77,7 +77,14 @@ async def _create_cron_job(session: Session) -> int:
     return 0
 
 
-_COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, Flag("image", "The image to run."))
+_COMMON_FLAGS = (
+    DRY_RUN,
+    OUTPUT,
+    SHOW_MANAGED_FIELDS,
+    FIELD_MANAGER,
+    VALIDATE,
+    Flag("image", "The image to run."),
+)
 _CRON_FLAGS = (
     *_COMMON_FLAGS,
     Flag(

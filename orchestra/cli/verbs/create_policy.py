@@ -8,7 +8,7 @@ import re
 
 from orchestra.base.errors import BadRequest, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.objects import intstr
@@ -83,8 +83,7 @@ async def _create_quota(session: Session) -> int:
     return 0
 
 
-# MANAGED_FIELDS is --show-managed-fields.
-_COMMON_FLAGS = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
+_COMMON_FLAGS = (DRY_RUN, OUTPUT, SHOW_MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 POLICY_COMMANDS = (
     *(
         Command(

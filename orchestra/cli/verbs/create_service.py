@@ -7,7 +7,7 @@ from functools import partial
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.generated import parse_port_number
 from orchestra.cli.session import Session
@@ -66,7 +66,7 @@ async def _create_service(service_type: str, session: Session) -> int:
 _FLAGS = (
     DRY_RUN,
     OUTPUT,
-    MANAGED_FIELDS,  # --show-managed-fields
+    SHOW_MANAGED_FIELDS,
     FIELD_MANAGER,
     VALIDATE,
     Flag(

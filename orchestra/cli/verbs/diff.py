@@ -27,7 +27,7 @@ from orchestra.base.errors import (
 )
 from orchestra.base.system.portability import file_name_for, split_command
 from orchestra.cli.command import Command
-from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
+from orchestra.cli.flags import FIELD_MANAGER, FILENAME, RECURSIVE, SELECTOR, SHOW_MANAGED_FIELDS
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, apply_error_lines
 from orchestra.cli.resources.finding import request_namespace
@@ -176,8 +176,7 @@ COMMANDS = (
         "Show what apply would change. Exits with 1 if there are differences, with 2 on errors. "
         "$ORCHESTRA_EXTERNAL_DIFF or $KUBECTL_EXTERNAL_DIFF names a program to compare with.",
         "-f FILENAME [options]",
-        # MANAGED_FIELDS is the flag --show-managed-fields.
-        (FILENAME, RECURSIVE, SELECTOR, MANAGED_FIELDS, FIELD_MANAGER, SERVER_SIDE, FORCE_CONFLICTS),
+        (FILENAME, RECURSIVE, SELECTOR, SHOW_MANAGED_FIELDS, FIELD_MANAGER, SERVER_SIDE, FORCE_CONFLICTS),
         """
         orchestra diff -f web.yaml
         cat web.yaml | orchestra diff -f -

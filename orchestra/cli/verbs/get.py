@@ -19,11 +19,11 @@ from orchestra.cli.flags import (
     ALL_NAMESPACES,
     FIELD_SELECTOR,
     FILENAME,
-    MANAGED_FIELDS,
     NO_HEADERS,
     OUTPUT,
     RECURSIVE,
     SELECTOR,
+    SHOW_MANAGED_FIELDS,
     Flag,
 )
 from orchestra.cli.printing.output import OutputFormat, parse_output_format
@@ -295,7 +295,7 @@ COMMANDS = (
             SELECTOR,
             OUTPUT,
             NO_HEADERS,
-            MANAGED_FIELDS,  # The flag --show-managed-fields.
+            SHOW_MANAGED_FIELDS,
             Flag("ignore-not-found", "Do not fail if an object does not exist.", type="bool"),
             Flag("label-columns", "Labels to show as columns.", "L", type="list"),
             Flag("output-watch-events", "With -w, show the type of each event.", type="bool"),

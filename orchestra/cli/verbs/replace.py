@@ -12,9 +12,9 @@ from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
     FILENAME,
-    MANAGED_FIELDS,
     OUTPUT,
     RECURSIVE,
+    SHOW_MANAGED_FIELDS,
     VALIDATE,
     Flag,
 )
@@ -109,7 +109,7 @@ COMMANDS = (
             RECURSIVE,
             DRY_RUN,
             OUTPUT,
-            MANAGED_FIELDS,  # --show-managed-fields
+            SHOW_MANAGED_FIELDS,
             FIELD_MANAGER,
             VALIDATE,
             Flag("force", "Delete the resource at once, and create it again.", type="bool"),

@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, QUIET, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, QUIET, SHOW_MANAGED_FIELDS, Flag
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
@@ -127,7 +127,7 @@ COMMANDS = (
             Flag("labels", "Labels of the pod (k=v,k=v; default: run=NAME).", "l"),
             OUTPUT,
             *OVERRIDE_FLAGS,
-            MANAGED_FIELDS,  # The flag --show-managed-fields.
+            SHOW_MANAGED_FIELDS,
             Flag(
                 "pod-running-timeout",
                 "How long to wait until the pod runs, before attaching.",
