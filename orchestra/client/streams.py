@@ -5,9 +5,9 @@ A revision is a resourceVersion as a number. An `api.Object`, or envelope, is a 
 object of any kind. `unwrap` returns that object as it is, and `from_envelope` returns it in the type that the
 caller has asked for.
 
-An `Endpoint` is the gRPC channel to one master, and counts its open calls. `Connection.fail_over` makes new
-calls go to the next master. `Attempts` is the retry state of one call. If it is `limited`, its
-`wait_for_retry` returns False when the time for retries has run out. Otherwise it retries indefinitely.
+An `Endpoint` is the gRPC channel to one master. `Connection.fail_over` makes new calls go to the next master.
+`Attempts` is the retry state of one call. With `limited=True`, its `wait_for_retry` returns False once the
+time for retries has run out. With `limited=False`, it retries indefinitely.
 """
 
 import asyncio
@@ -107,11 +107,11 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._bookmarks = bookmarks
         self._events: deque[WatchEvent[ObjectT_co]] = deque()
         self._connected_once = False
-        # A watch without a revision begins with ADDED events for all existing objects, and cannot resume in
-        # the middle of them. This has the keys from the initial events that the current call has received.
-        # None once the initial events are complete.
+        # A watch without a revision begins with "initial events": an ADDED event for each existing object. If
+        # the call breaks during those, the next call sends them all again. This set has the objects whose
+        # initial event has arrived in the current call. It is None once the initial events are complete.
         self._initial_keys: set[_Key] | None = set() if not request.resource_version else None
-        # The keys from the initial events of earlier calls, which broke before those were complete.
+        # The objects whose initial event has arrived in an earlier call, which then broke.
         self._earlier_keys: set[_Key] = set()
         # An encoded empty object of the watched kind, as a template for the DELETED events of `_end_initial`.
         self._empty_object = b""
@@ -156,7 +156,7 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._call = None
         if not isinstance(failed, Unavailable | DeadlineExceeded):
             self._closed = True
-            # A master that is too old for custom resources rejects them with an obscure message.
+            # If the master's release predates custom resources, this rewords its error. Others are unchanged.
             raise explain_old_master_error(failed)
         await self._reconnect(failed)
 
@@ -173,9 +173,10 @@ class Watch(Stream, Generic[ObjectT_co]):
             raise failed
 
     def _consume(self, response: api.WatchResponse) -> None:
-        """Queues the events of a response. Only the last event gets the response's revision.
+        """Queues the events of a response, each with the revision from which a caller could resume after it.
 
-        The others get the previous revision, so that a watch that resumes from one of them misses nothing.
+        Only the last queued event gets this response's revision. The others get that of the response before,
+        because a watch that resumed from this response's revision would skip the rest of its events.
         """
         for event in response.events:
             if event.type == api.WatchEvent.BOOKMARK:
@@ -275,8 +276,8 @@ class LogStream(Stream):
         if self._broke_at is None:
             self._broke_at = now
         is_too_late = now - self._broke_at > RESUME_SECONDS
-        # `not_done` means that the request has not taken effect. A followed log is also resumed, because in a
-        # moment the master may reach the agent again, or the masters may have finished an election.
+        # `not_done` means that the request certainly had no effect, so it is safe to send again. A followed
+        # log is also retried after Unavailable, which is often brief, as during the masters' leader election.
         may_retry = (
             unsent or failed.not_done or (resumes and not is_too_late and isinstance(failed, Unavailable))
         )
@@ -288,7 +289,7 @@ class LogStream(Stream):
         assert self._endpoint is not None
         assert self._attempts is not None
         self._connection.fail_over(self._endpoint)
-        # With `answered`, retries may go on for longer: a master was reached, and may be electing a leader.
+        # `answered` tells `Attempts` that the request reached a master. It then allows more time for retries.
         if is_too_late or not await self._attempts.wait_for_retry(answered=not unsent):
             raise failed from None
 
@@ -302,8 +303,8 @@ class LogStream(Stream):
         if chunk.data:
             self._attempts = None
         elif chunk.position != options.position:
-            # An empty chunk announces where this call starts reading. It is not where we asked to resume
-            # (this is the first call, or the log was rotated), so there are no duplicates to skip.
+            # A chunk without data has the position at which the server starts reading. It differs from the
+            # requested position on the first call, and after a log rotation. No bytes are duplicates then.
             self._yielded_since_position = self._received_since_position = 0
         data = chunk.data[max(0, self._yielded_since_position - self._received_since_position) :]
         self._received_since_position += len(chunk.data)

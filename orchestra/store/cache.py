@@ -2,9 +2,9 @@
 
 `Informer` (in `store/informer`) is a subclass that keeps the cache current with a watch.
 
-A decoded pod takes five times the memory of its serialized bytes, which the key-value store holds in memory
-anyway. So a large cache keeps only the most recently decoded or changed objects in decoded form. For the
-others it keeps a reference to the bytes, and decodes them on demand.
+A decoded pod takes five times the memory of its serialized bytes. So a large cache keeps only the most
+recently decoded or changed objects in decoded form, and decodes the others on demand. Their bytes cost no
+extra memory, because the cache shares them with Orchestra's key-value store, which runs in the same process.
 
 Methods that are "time-sliced" yield to the event loop regularly, so that a large cache does not block it.
 """
@@ -25,7 +25,7 @@ log = get_logger("store.informer")
 IndexFunction = Callable[[ObjectT], Iterable[str]]
 # An object's namespace ("" if it is cluster-scoped) and name.
 Key = tuple[str, str]
-# `ObjectCache.list` hides the built-in `list` inside that class.
+# For annotations inside `ObjectCache`, where the name `list` refers to its method and not to the built-in.
 Objects = list[ObjectT]
 # Decodes an object from its stored bytes and its revision, which becomes the resourceVersion.
 Decode = Callable[[bytes, int], ObjectT]
@@ -125,8 +125,8 @@ class ObjectCache(Generic[ObjectT_co]):
 
     All methods return the cached objects themselves, so copy an object before changing it.
 
-    has_spec: the kind's protobuf fields 2 and 3 are its spec and status, as in a Pod. Only then can `put`
-        detect which parts of an object have changed.
+    has_spec: the kind's protobuf message has the spec as field number 2 and the status as number 3, as a Pod
+        does. Only then can `put` compare the serialized bytes to find which of these parts have changed.
     decode: without it, all objects stay decoded.
     decoded_max: how many objects stay decoded, not counting those that were put without their stored bytes.
     """
@@ -194,7 +194,7 @@ class ObjectCache(Generic[ObjectT_co]):
             yield self._decode_entry(entry) if entry.obj is None else entry.obj
 
     def iterate_sync(self) -> Iterator[ObjectT_co]:
-        """Like `iterate`, for a caller that itself yields to the event loop between objects."""
+        """Like `iterate`, but not time-sliced. The caller may yield to the event loop between objects."""
         for namespace in tuple(self._entries):
             for name in self.names(namespace):
                 if (entry := self._entries.get(namespace, {}).get(name)) is not None:
@@ -220,7 +220,10 @@ class ObjectCache(Generic[ObjectT_co]):
         return [self._decode_and_keep(entry) if entry.obj is None else entry.obj for entry in entries]
 
     async def iterate_by_index(self, index: str, value: str) -> AsyncIterator[ObjectT_co]:
-        """Like `by_index`, but time-sliced. Skips objects that gain or lose the value meanwhile."""
+        """Like `by_index`, but time-sliced.
+
+        It yields the objects that the index lists under `value` at the start, and still does at their turn.
+        """
         bucket = self._indexes[index].buckets.get(value, ())
         async for entry in iterate_time_sliced(tuple(bucket)):
             if entry in bucket:
@@ -252,9 +255,10 @@ class ObjectCache(Generic[ObjectT_co]):
 
         If an index of this name exists already, it is assumed to be the same, and nothing happens.
 
-        Two flags let the cache skip the function for most updates:
-        sparse: most objects have no values, and an object without values gains one only if its spec changes.
-        of_metadata: the values depend only on the object's metadata.
+        Two flags are promises about the function, which let the cache skip it for most updates:
+        sparse: it returns nothing for most objects, and for such an object that can change only with the
+            spec. An example is the index of pods by the PersistentVolumeClaims that they use.
+        of_metadata: its result depends only on the object's metadata.
         """
         if name in self._indexes:
             return

@@ -1,8 +1,9 @@
 """The pods of one simulated node (see `agents.py`): their addresses, statuses and Events.
 
-Simulated nodes serve to benchmark the masters (the control plane servers), and share the CPU with them. To
-keep pods cheap, the node agent's real pod state machine runs only once for each distinct pod spec. Its result
-is a prototype, and every pod gets a copy with its own name, addresses and timestamps.
+Simulated nodes run no containers. They put load on the masters (the control plane servers) in benchmarks, and
+must take little CPU time away from them. So the node agent's real pod state machine runs only once for each
+distinct pod spec. Its result is a prototype, and every pod gets a copy with its own name, addresses and
+timestamps.
 
 That state machine takes inputs from the module `events`, which are not Kubernetes Events, and returns
 `instructions` for the agent. A PodReport is the message in which an agent sends a pod's status to a master.
@@ -138,7 +139,8 @@ def _fill_container_status(container: core.ContainerStatus, uid: str, address: s
     elif state.HasField("terminated"):
         state.terminated.startedAt.seconds = state.terminated.finishedAt.seconds = seconds
         state.terminated.containerID = container.containerID
-    # Orchestra adds `ports` to Kubernetes' ContainerStatus. It has the host port of each containerPort.
+    # Kubernetes' ContainerStatus has no `ports`. In Orchestra it lists the address and the port number at
+    # which each of the container's declared ports can be reached.
     for port in container.ports:
         port.hostIP = address
 
@@ -165,7 +167,8 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     # An arbitrary time, for both the monotonic and the wall clock. `start` fills in the real timestamps.
     now_ns = NS_PER_SECOND
     now = events.Moment(now_ns, now_ns)
-    correlator = EventCorrelator("", SystemClock())
+    # Builds Kubernetes Events from RecordEvent instructions. `_event` fills in the node and the times later.
+    correlator = EventCorrelator(node="", clock=SystemClock())
     recorded = []
     # A plan is the form of a spec that the state machine works with. BackoffPlan has the crash-loop delays.
     machine = PodMachine(plan_of(pod, BackoffPlan()))
@@ -187,7 +190,8 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
                 for kind, plan in state.plan.probes.items():
                     for _ in range(plan.success_threshold):
                         result = events.ProbeResult(probes.container, probes.run, kind, passed=True)
-                        # This loop already passes all probes, so further StartProbes are dropped.
+                        # A passed probe may cause another StartProbes. It is dropped, because the enclosing
+                        # loops already report a success for each of the container's probes.
                         pending += [
                             each
                             for each in machine.step(result, now)
@@ -199,6 +203,7 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
                 recorded.append(correlator.event(pod, event))
             case _:
                 pass
-    # These are the inputs of the status that the state machine does not have. `start` fills in the addresses.
+    # `status_of` also needs the node's address, and the ports on which each container listens. The addresses
+    # stay empty until `start` fills them in.
     facts = StatusFacts(address="", ports=listening_ports(pod, address=""))
     return _Prototype(status_of(machine.state, pod, facts, pod.status, now_ns), recorded)

@@ -1,7 +1,8 @@
 """etcd's Maintenance service: alarms, status, hashes, snapshots and moving the leader.
 
-Orchestra's built-in store serves it, for etcd's clients. The `Backend` is this master's member of the Raft
-group. The store's `machine` is its Raft state machine, which holds the keys, their history and the alarms.
+Orchestra's built-in store serves it, for etcd's clients. The masters (control plane servers) replicate that
+store with Raft, and `Backend` is the Raft member in this process. `store.machine` is the member's state
+machine, which holds the keys, their history and the alarms.
 """
 
 from hashlib import sha256
@@ -32,7 +33,7 @@ _ALARM_ACTIONS: Final = frozenset(pb.AlarmRequest.AlarmAction.values())
 
 # etcd's clients expect a snapshot's length to be a multiple of this size, plus the length of a SHA-256.
 _PAGE_BYTES: Final = 512
-# A store with more keys and old revisions than this is hashed in a thread.
+# If the current keys and the entries of their history number more than this, they are hashed in a thread.
 _HASH_IN_LOOP_MAX = 2000
 # The size of the data in one SnapshotResponse.
 _BLOB_BYTES: Final = 64 * 1024
@@ -115,7 +116,7 @@ class MaintenanceService:
         machine = self._store.machine
         is_long = len(machine) + len(machine.history) > _HASH_IN_LOOP_MAX
         # `prepare_hash` captures the current state, and returns a function that may hash it in any thread.
-        return await compute_in_thread_if(is_long, prepare_hash(machine, revision), "hash")
+        return await compute_in_thread_if(is_long, prepare_hash(machine, revision), queue_name="hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:
         """Streams a backup file, padded with zeros to a multiple of _PAGE_BYTES, and then its SHA-256.

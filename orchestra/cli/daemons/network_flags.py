@@ -4,8 +4,9 @@
 same flags, and passes them on to the masters (control plane servers) that it starts. The argument `options`
 has an attribute with the value of each flag.
 
-A flag can also be set in a configuration file or an environment variable. Only then is its `check` called, so
-that the error can name that source. `requested_ranges` validates all values, including the command line's.
+A flag can also be set in a configuration file or an environment variable. The flag parser validates such a
+value with the function in `Flag.check`, so that the error can name the file or the variable. It does not call
+that function for a value from the command line. `requested_ranges` validates the values from all sources.
 """
 
 from collections.abc import Callable
@@ -22,7 +23,7 @@ FLAGS = (
     Flag(
         "pod-cidr",
         "The addresses of a new cluster's pods: an IPv4 range, an IPv6 range, or both (default: "
-        "10.244.0.0/16, or the next range that this machine does not use; it grows with the cluster).",
+        "10.244.0.0/16, or the next range that this machine does not use; it is widened when it is full).",
         check=ranges.parse_pod_cidrs,
         type="list",
     ),
@@ -36,7 +37,7 @@ FLAGS = (
     Flag(
         "load-balancer-pool",
         "Free addresses of the nodes' network for Services of type LoadBalancer: CIDRs, ranges FIRST-LAST or "
-        "single addresses. The cluster keeps the pool that it was given last.",
+        "single addresses. It replaces the cluster's stored pool. Without this flag, that pool is kept.",
         check=lambda words: ranges.parse_pool(",".join(words)),
         type="list",
     ),

@@ -29,7 +29,7 @@ class LoadedManifests:
     objects: list[ApiObject]
     problems: list[str]
     warnings: list[str]
-    # The manifest of each object as it is written, with its file and line, by the object's id().
+    # For each of `objects`, by its id(): the file and line that it comes from, and its parsed JSON.
     manifests: dict[int, ManifestObject] = field(default_factory=dict)
     # Whether an unknown field is an error.
     is_strict: bool = True
@@ -100,8 +100,8 @@ def load(
     by_name: the caller needs only kinds, namespaces and names, so errors in other fields are not reported.
     validate: the value of --validate.
     partial: a manifest may lack required fields, as for a server-side apply.
-    custom: accept instances of custom resources. Their kinds are not known here, so the result's `objects`
-        has them as plain dictionaries. The caller has to convert those with `resolve_custom_objects`.
+    custom: accept instances of custom resources. Their kinds are not known here, so they are returned as
+        plain dictionaries. The caller must convert them to API objects once it has the cluster's CRDs.
     Raises: Reported, with the errors so far, for a file that could not be parsed to its end.
     """
     loaded = LoadedManifests([], [], [], is_strict=validate not in _LENIENT, by_name=by_name)
@@ -123,7 +123,8 @@ def load(
         loaded.objects.extend(found.obj for found in result.objects)
         loaded.problems.extend(map(str, result.problems))
         loaded.warnings.extend(f"Warning: {warning}" for warning in result.warnings)
-        if not result.is_whole:
+        was_parsed_to_end = result.is_whole
+        if not was_parsed_to_end:
             raise Reported(
                 [*loaded.problems, f"error: {name} was not read to its end: none of its objects is used"]
             )

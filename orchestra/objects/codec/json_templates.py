@@ -8,9 +8,9 @@ the values into the holes of a prepared JSON text.
 That text comes from the normal encoder, which is run on the "marked sample": a copy of the sample that has a
 unique marker in place of each variable value. So a template needs no knowledge of how fields are written.
 
-A `Schema` describes a message type, and `schema.direct` maps each protobuf field number to its `Field`.
-`field.shape` is the type of the field's JSON value, such as STRING or TIME. `field.schema` is the schema of a
-nested object, or None. For a list or a map, `shape` and `schema` describe each item.
+A `Schema` describes a message type. `schema.direct` is a dictionary of the type's `Field`s, by protobuf field
+number. `field.shape` is the type of the field's JSON value, such as STRING or TIME. `field.schema` is the
+schema of a nested object, or None. For a list or a map, `shape` and `schema` describe each item.
 """
 
 from collections.abc import Callable, Iterable
@@ -32,7 +32,7 @@ from orchestra.pb import meta
 _UNESCAPED_BYTES: Final = bytes(each for each in range(0x20, 0x7F) if each not in b'"\\')
 # The markers for times count from this time in the year 9000, which real objects do not have.
 _MARKED_SECONDS: Final = 221_845_392_000
-# The size of the cache of JSON texts, for times and for raw JSON values each.
+# The size limit of each cache that `_json_cache_of` returns.
 _MEMO_BYTES: Final = 256 << 10
 # Protobuf's wire types, which are the lowest three bits of a tag.
 _VARINT: Final = 0
@@ -121,7 +121,8 @@ def make_template(schema: Schema, sample: bytes, write: Callable[[bytes], str]) 
         template = JsonTemplate(sample, holes, write(marked).encode())
     except (ValueError, IndexError):
         return None
-    # Verify the template, because a key of a map may look like a marker.
+    # Check that the template reproduces the sample. Map keys stay in the text as they are, so a key that
+    # contains a marker's characters could have been mistaken for a hole.
     return template if template.fill(sample) == write(sample) else None
 
 
@@ -173,7 +174,7 @@ def _marker(shape: Shape, value: bytes, number: int) -> bytes | None:
         case Shape.TIME:
             return meta.Time(seconds=_MARKED_SECONDS + number).SerializeToString()
         case Shape.RAW:
-            # FieldsV1 serves for every RAW value: it is a message whose only field holds JSON text.
+            # Every RAW value is encoded like a FieldsV1: as a message whose only field holds JSON text.
             return meta.FieldsV1(Raw=b'"%b"' % name).SerializeToString()
     return None
 
@@ -189,8 +190,13 @@ def _value_json(shape: Shape, encoded: bytes) -> bytes:
 
 @cache
 def _json_cache_of(shape: Shape) -> Memo[bytes, bytes]:
-    # Memo's function returns the result, and an estimate of the entry's size in bytes.
-    return Memo(lambda encoded: (_value_json(shape, encoded), 2 * len(encoded)), _MEMO_BYTES)
+    """Returns a dictionary from encoded values of this shape to their JSON, which fills itself on lookup."""
+
+    def json_and_size(encoded: bytes) -> tuple[bytes, int]:
+        estimated_entry_bytes = 2 * len(encoded)
+        return _value_json(shape, encoded), estimated_entry_bytes
+
+    return Memo(json_and_size, _MEMO_BYTES)
 
 
 def _slicer(spans: Iterable[tuple[int, int]], size: int) -> Callable[[bytes], tuple[bytes, ...]]:

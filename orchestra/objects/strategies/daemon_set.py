@@ -3,9 +3,9 @@
 A DaemonSet keeps one pod running on each node that its template allows. The base class in `strategy.py`
 documents each attribute and hook of a strategy.
 
-`errors.with_kubernetes_path(our_path, kubernetes_path)` gives an error two field paths. REST clients get the
-one that Kubernetes reports. Orchestra's command line gets ours, which leads to the offending line of a
-manifest.
+`errors.with_kubernetes_path(our_path, kubernetes_path)` is for an error that Kubernetes reports under a less
+precise field path. REST clients see `kubernetes_path`. Orchestra's command line gets `our_path`, and uses it
+to find the field's line number in the manifest.
 """
 
 from collections.abc import Iterator, Sequence
@@ -162,7 +162,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         ]
 
     def related_queries(self, obj: apps.DaemonSet) -> RelatedQuery:
-        """Returns the list request for the pods that `describe` gets as `related`."""
+        """Returns the query for the DaemonSet's pods. The caller lists them and passes them to `describe`."""
         return RelatedQuery(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.DaemonSet, related: "Sequence[core.Pod]") -> None:
@@ -237,11 +237,11 @@ def _validate_rolling_update(errors: FieldErrors, obj: apps.DaemonSet) -> None:
             f"{_ROLLING_UPDATE_PATH}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1"
         )
     elif uses_surge(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
-        # The annotation forbids a pod and its replacement to run at the same time, as they do in a surge.
+        # AT_MOST_ONE is Orchestra's own annotation "orchestra.dev/at-most-one". It forbids a pod and its
+        # replacement to run at the same time, as they do in a surge.
         errors.forbidden(
             f"{_ROLLING_UPDATE_PATH}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}"
         )
 
 
-# The API server imports a kind's module when it is first needed, and reads this name.
 STRATEGY = DaemonSetStrategy()

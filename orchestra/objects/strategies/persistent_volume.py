@@ -1,11 +1,12 @@
 """The API strategy for PersistentVolume: its rules for writes, and how it is printed.
 
 A PersistentVolume is storage that outlives the pods that use it. The base class in `strategy.py` documents
-each attribute and hook of a strategy, and that module finds `STRATEGY` by its name.
+each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
 Orchestra's own gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects.
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+`errors.with_kubernetes_path(our_path, kubernetes_path)` makes REST clients see an error under the field path
+that Kubernetes reports for it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -112,7 +113,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
 
         spec = obj.spec
-        # The error for an empty list of modes has no explanation (`detail`).
+        # An empty list is reported as a missing required value. `detail` would be appended to that error.
         validate_access_modes(errors, spec.accessModes, "spec.accessModes", detail="")
         if not spec.capacity:
             errors.required("spec.capacity")
@@ -134,12 +135,12 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
                 errors.required("spec.nodeAffinity.required", "must specify required node constraints")
         _validate_source(errors, spec)
         if spec.HasField("volumeAttributesClassName"):
-            # The name has to be a DNS subdomain. The last argument is the error's text if it is empty.
+            # The name has to be a DNS subdomain. An empty name is reported as missing, with `detail`.
             errors.check_required(
                 "spec.volumeAttributesClassName",
                 spec.volumeAttributesClassName,
                 names.dns_subdomain,
-                "an empty string is disallowed",
+                detail="an empty string is disallowed",
             )
             if not spec.persistentVolumeSource.HasField("csi"):
                 errors.required("spec.csi", "has to be specified when using volumeAttributesClassName")
@@ -161,8 +162,9 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             errors.with_kubernetes_path("spec.volumeMode", "volumeMode").immutable(
                 "spec.volumeMode", new.spec.volumeMode
             )
-        # `node_of` returns the node that stores a local volume of Orchestra's built-in provisioner, and ""
-        # for any other volume. Unlike in Kubernetes, such a volume's nodeAffinity may change to another node.
+        # Unlike Kubernetes, Orchestra itself provisions volumes on a node's disk, and can move them to
+        # another node, which changes their nodeAffinity. `node_of` returns the name of such a volume's node,
+        # and "" for any other volume.
         may_move = node_of(old) and node_of(new)
         if (
             old.spec.HasField("nodeAffinity")
@@ -234,7 +236,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         out.line("Source:")
         for field, source in spec.persistentVolumeSource.ListFields():
             out.field("Type", field.name[:1].upper() + field.name[1:], level=1)
-            describe_message(out, source, 1)
+            describe_message(out, source, level=1)
 
 
 def _claim_text(spec: storage.PersistentVolumeSpec) -> str:
@@ -245,9 +247,10 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    # The release 0.4.0 of Orchestra accepted more sources. With `ran_in_0_4`, the checks that were added
-    # since then report to `errors.lenient`. `validate_source` returns the type of the source, such as "nfs".
-    if validate_source(errors, source, "spec", ran_in_0_4=True) == "csi":
+    # `ran_in_0_4` means that Orchestra 0.4.0 accepted PersistentVolumes that fail today's checks of the
+    # volume type's fields. So those failures are added to `errors.lenient`.
+    volume_type = validate_source(errors, source, path="spec", ran_in_0_4=True)
+    if volume_type == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:
         errors.required("spec.nodeAffinity", "Local volume requires node affinity")

@@ -2,7 +2,8 @@
 
 Unquoted scalars have the same meaning as for kubectl (sigs.k8s.io/yaml): `yes`, `no`, `on` and `off` are
 booleans, `0777` is octal, and a date stays a string. The trees are built from PyYAML's parser events, because
-events have line numbers, and can be counted against the limits in a `Budget` before they take up memory.
+events have line numbers, and because an oversized document can then be rejected before it fills the memory.
+A `Budget` tracks how many more values a document may have, and how much more data aliases may expand to.
 
 `Unreadable` is an error after which the rest of a document cannot be parsed. That document is still yielded,
 with its errors and without a tree.
@@ -33,7 +34,8 @@ _WORDS: dict[str, bool | None] = {
     **dict.fromkeys(("n", "N", "no", "No", "NO", "off", "Off", "OFF", "false", "False", "FALSE"), False),
 }
 _TAG = "tag:yaml.org,2002:"
-_RESOLVED_TAGS = tuple(_TAG + name for name in ("int", "float", "bool", "null"))
+# A scalar with one of these tags is converted like an unquoted one: `!!int "5"` is the number 5.
+_NON_STRING_TAGS = tuple(_TAG + name for name in ("int", "float", "bool", "null"))
 # Characters that YAML allows only as escapes.
 _CONTROL = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 # Tabs on blank lines and before comments, which editors leave behind. Removing them is safe, because no line
@@ -107,6 +109,7 @@ def _check_first_line(text: str, offset: int) -> None:
     YAML would read such a text as one string.
     """
     start = text[: len(text) - len(text.lstrip())].count("\n")
+    # The message is "" if the first characters begin neither a comment nor a fence.
     message = explain_foreign_syntax(text.lstrip()[:3])
     if message:
         raise Unreadable(offset + start + 1, f"not YAML: {message}")
@@ -128,8 +131,9 @@ def _feed(builder: TreeBuilder, event: Any, offset: int) -> None:
 
 
 def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
-    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag. The
-    # functions of `invisible` return an invisible character that is probably a mistake, or "".
+    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag. Such a
+    # scalar is checked for invisible characters, such as a zero-width space. `first_anywhere` finds one
+    # anywhere in a key. `around_value` finds one only at either end of a value, or in place of a space.
     if builder.wants_key():
         if event.anchor:
             raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
@@ -139,7 +143,7 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
         return
     _check_tag(event.tag, ("str", "int", "float", "bool", "null"), line)
     anchor = event.anchor or ""
-    is_plain = event.implicit[0] or event.tag in _RESOLVED_TAGS
+    is_plain = event.implicit[0] or event.tag in _NON_STRING_TAGS
     if is_plain:
         _check_visible(invisible.around_value(event.value) if event.implicit[0] else "", line)
         # `text` keeps the scalar as it was written, such as `yes` or `0777`.

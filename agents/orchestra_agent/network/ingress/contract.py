@@ -18,9 +18,11 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 
-# Stores the node's routes on disk, so that the agent has them after a restart. The caller passes a function
-# that returns the serialized routes. If the node has no routes, it passes None instead of a function.
-SaveRoutes = Callable[[Callable[[], bytes] | None], None]
+# Returns the node's routes in serialized form.
+_SerializeRoutes = Callable[[], bytes]
+# Stores the node's routes on disk, so that the agent has them after a restart. None means there are no
+# routes.
+SaveRoutes = Callable[[_SerializeRoutes | None], None]
 
 
 class NodeContext(Protocol):
@@ -76,5 +78,8 @@ class LocalPods(Protocol):
         ...
 
     async def tell_by_uid(self, uid: str, message: Event) -> None:
-        """Sends an event to a pod's state machine. Does nothing if the pod has finished."""
+        """Sends an input, such as a probe's result, to the state machine of the pod with this uid.
+
+        `Event` is the type of such inputs, not a Kubernetes Event. Does nothing if there is no such pod.
+        """
         ...

@@ -2,9 +2,10 @@
 
 `proxy.py` creates one for each client that it accepts. A connection has two *sides*: the socket to the
 client, and the socket to the endpoint (the backend). The *balancer* chooses among the endpoints of one port
-of a Service, which are in its `route.addresses`. While the Service is scaled to zero, the balancer's *gate*
-holds new connections until a pod listens. `ProxySide` is also used by the code that holds HTTP requests for
-such Services.
+of a Service, which are in its `route.addresses`.
+
+Unlike Kubernetes, Orchestra can stop all pods of an idle Service ("scale to zero"), and start them again when
+a client connects. Until a pod listens, the balancer's *gate* makes new connections wait.
 
 This uses asyncio's transports rather than streams: bytes go from one socket's callback into the other
 socket's buffer, and a full buffer pauses reading on the other side.
@@ -92,7 +93,7 @@ class ProxySide(asyncio.Protocol):
         self._paused_until_join = False
 
     def read_again(self) -> None:
-        """Resumes reading after a gate has paused it, unless this side waits for `join` or is at EOF."""
+        """Undoes the `pause_reading` of `gate.hold`, unless this side waits for `join` or is at EOF."""
         if self.transport is not None and not self._paused_until_join and not self.at_eof:
             self.transport.resume_reading()
 
@@ -176,14 +177,15 @@ class ProxiedConnection:
         # The endpoint for which the balancer counts this connection as active; None before `_join` and after
         # the backend has closed.
         self._address: Address | None = None
-        # The endpoint from the start of a connection attempt until its first byte arrives; otherwise None.
-        # The balancer counts such connections, because stopping the endpoint would lose them.
+        # The endpoint's address, from the start of a connection attempt until the endpoint sends its first
+        # byte; otherwise None. The balancer counts such "unanswered" connections, because they may still be
+        # in the pod's listen backlog, and would be reset if the pod stopped.
         self._unanswered: Address | None = None
         # The task that finds an endpoint. It stays None if the proxy has refused the connection.
         self._task: asyncio.Task[None] | None = None
         # The side that last received data, or None if neither has since the last call of `is_idle`.
         self.sender: ProxySide | None = None
-        # The side that last received data before that call.
+        # The value of `sender` as `is_idle` last saw it, ignoring None. It survives the reset of `sender`.
         self._last_sender: ProxySide | None = None
 
     def accepted(self) -> None:
@@ -217,7 +219,8 @@ class ProxiedConnection:
                     return
                 self.client.read_again()
                 # A pod that has just started gets all held connections at once, and its accept queue may
-                # overflow. So keep retrying for longer than usual.
+                # overflow. So keep retrying for longer than usual. If the gate has let the connection pass
+                # although there is no endpoint, do not wait for one again.
                 started_at = loop.time()
                 max_wait_s = _TOTAL_TIMEOUT_S if self._balancer.route.addresses else 0
                 tried.clear()
@@ -230,13 +233,14 @@ class ProxiedConnection:
             if address is None:
                 # There is no endpoint, or none accepts. A restarting program may accept again without any
                 # change to the EndpointSlices, so all endpoints are retried after a pause.
-                # `may_be_asleep` means that the Service may be scaled to zero without this node knowing: the
-                # agent has loaded the Services from its disk, and has not heard from the control plane yet.
-                # The client then waits for an endpoint for up to HOLD_SECONDS.
+                # `may_be_asleep` is true after a restart of the agent, until the control plane confirms the
+                # endpoints that the agent has saved on disk. The Service may have been scaled to zero since,
+                # so the timeouts are restarted until the client has waited for HOLD_SECONDS.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
-                # This returns False if no time is left, or if too many connections wait already.
+                # Waits until the endpoints change or `wait_s` has passed. It returns False at once if
+                # `wait_s` is not positive, or if too many connections wait already.
                 if not await self._balancer.wait_for_change(wait_s):
                     transport.abort()
                     return
@@ -257,7 +261,6 @@ class ProxiedConnection:
         self._unanswered = address
         try:
             async with asyncio.timeout(timeout_s):
-                # `connect` opens the socket in the network namespace from which the address can be reached.
                 await connect(lambda: backend, address.host, address.port)
         except (OSError, ValueError, OverflowError) as error:
             # ValueError and OverflowError: the EndpointSlice has an invalid address or port.

@@ -23,5 +23,5 @@ SPAWNER_LOST = UnknownExit(
     "ContainerStatusUnknown",
     "The container could not be located when the node's runtime was started again",
 )
-# Container runtimes report the same exit code and reason after a reboot.
+# The node has rebooted. Exit code 255 and the reason "Unknown" are what container runtimes report for that.
 REBOOTED = UnknownExit(255, 0, "Unknown", "The node was restarted")

@@ -5,8 +5,8 @@ which is the node's Python. Through that link, root in the container could then 
 or content. Source: CVE-2019-5736.
 """
 
-# Do not move or rename this module or `protect_at_start`. The node daemon of Orchestra 0.5.0 imports them by
-# name when it starts a spawner, even if a newer version has been installed since.
+# Do not move or rename this module or `protect_at_start`. A node agent of Orchestra 0.5.0 may still be
+# running after this version is installed, and it uses both names when it starts a spawner.
 
 import functools
 import os
@@ -29,8 +29,9 @@ def protect(*, has_own_mounts: bool) -> None:
     the process has its own mount namespace already.
     """
     program = path()
-    # Whether root in a container could change the file. On a node that runs as root, it can change any file.
-    # On a rootless node, it can change only the files of the node's user, who appears here as uid 0.
+    # Whether root in a container could change the file. If Orchestra runs as the machine's real root, it can.
+    # Otherwise Orchestra runs in a user namespace that maps an ordinary user to uid 0, and root in a
+    # container can change only the files of that user.
     can_change = syscalls.is_host_root() or os.geteuid() == os.stat(program).st_uid == 0
     if os.statvfs(program).f_flag & os.ST_RDONLY or not can_change:
         return
@@ -50,9 +51,9 @@ def protect(*, has_own_mounts: bool) -> None:
 def protect_at_start(arguments: list[str]) -> None:
     """Calls `protect` for a new spawner, before the spawner imports the rest of its code.
 
-    `arguments` is the spawner's command line, which `main.py` describes. The mode is "start" for a new
-    spawner, and something else when a running spawner executes a newer version of itself. The runtime "host"
-    runs containers without namespaces.
+    `arguments` is the spawner's command line, which has its mode and its container runtime. The mode is
+    "start" for a new spawner. With any other mode, this function does nothing. It also does nothing for the
+    runtime "host", which runs containers as plain processes, without Linux namespaces.
     """
     mode = arguments[1]
     if mode == "start":

@@ -15,16 +15,21 @@ are seconds.
 - `names`: the hosts of an order or, in a host's wait, the IP addresses to which the host has resolved.
 
 An order is charged to every rate limit that may apply before the authority is contacted. When it ends, the
-charges that did not apply are refunded. So a leader that dies has counted too much, never too little.
+charges that did not apply are refunded. If the leader crashes in between, the records may thus show more
+usage than the authority has counted, but never less.
 
-The "duplicate limit" caps the certificates for exactly the same set of hosts. A renewal is "due" once the
-newest certificate for that set is a third into its lifetime; that time is the `until` of the limit's record.
-By then Let's Encrypt allows another duplicate, so a due renewal is exempt from the limits on orders and
-certificates. The limit on a host's failed validations still applies.
+The module `rate_limits` defines these limits:
 
-The module `rate_limits` defines that limit, and those of a host's failed validations (`validation_limit`), of
-orders in all and per namespace (`order_limits`), and of certificates per registered domain (`domain_limits`).
-`replacement_limit` caps the renewals that ARI requests, in case it always asks for an immediate one.
+- `validation_limit`: the failed validations of one host. It applies to every order.
+- `order_limits`: all orders, and the orders of one namespace.
+- `domain_limits`: the certificates for one registered domain.
+- `duplicate_limit`: the certificates for exactly the same set of hosts.
+- `replacement_limit`: the renewals that ARI requests. It prevents an endless loop of renewals if the
+  authority asks to renew every new certificate at once.
+
+A renewal is "due" once the newest certificate for a set of hosts is a third into its lifetime. By then Let's
+Encrypt allows another duplicate, so only `validation_limit` can delay such a renewal, and no other limit.
+That time is stored as the `until` of the record of `duplicate_limit`.
 """
 
 import zlib
@@ -48,11 +53,12 @@ AUTHORITY_WAIT_KEY: Final = "wait"
 # The back-off after each consecutive failure of a host. It grows to a day, because Let's Encrypt blocks
 # orders for a host after many consecutive failures, but never for one that fails only once a day.
 _HOST_WAITS: Final = (30, 120, 480, HOUR, 2 * HOUR, 4 * HOUR, 8 * HOUR, 16 * HOUR, DAY)
-# The same for a host that the leader cannot resolve, but that the authority's DNS may know.
+# The same for a host whose name the leader cannot resolve. It is still tried, because the authority uses
+# other DNS servers.
 _UNRESOLVED_WAITS: Final = (30, 480, 2 * HOUR, 8 * HOUR, DAY)
 # The same for failures that no host has caused.
 _OTHER_WAITS: Final = (5, 10, 20, 40, 80, 160, 320, 640, 1280, HOUR)
-# After this many consecutive failures, nothing ends a wait early.
+# After this many consecutive failures, `end_waits` no longer shortens a wait.
 _EARLY_RETRY_FAILURES_MAX: Final = 100
 _RETRY_AFTER_MAX: Final = WEEK
 
@@ -96,9 +102,9 @@ class WantedCertificate(NamedTuple):
 class OrderPlan(NamedTuple):
     """What to do for a Secret."""
 
-    # The hosts to order now. If it is empty, nothing is due.
+    # The hosts to order now. If it is empty, no order is placed.
     order: tuple[str, ...] = ()
-    # If nothing is due: when to plan again.
+    # If no order is placed: when to plan again.
     next_at: int = 0
     # Why the order is delayed, or why hosts are left out.
     problems: Sequence[str] = ()
@@ -120,9 +126,10 @@ def renewal_key(current: CurrentCertificate) -> str:
 
 
 def renewal_time(current: CurrentCertificate, window: tuple[int, int] | None = None) -> int:
-    """Returns when to renew, by the issuer's clock: in the ARI window, or before 2/3 of the lifetime.
+    """Returns when to renew: within ARI's `window`, or else shortly before 2/3 of the lifetime.
 
-    The point in the window is pseudo-random, but the same on every master.
+    The point in the window is pseudo-random, but the same on every master. Like the certificate's dates, it
+    is a time on the authority's clock, which may differ from the local clock.
     """
     two_thirds = current.expires - current.lifetime // 3
     start, end = window or (two_thirds - current.lifetime // 20, two_thirds)
@@ -178,7 +185,10 @@ def _renewal_requested_at(wanted: WantedCertificate, hosts: Sequence[str], recor
 
 
 def _is_overridden(wait: StateRecord, requested_at: int) -> bool:
-    """Whether an order's wait is a Retry-After that the authority's later request for a renewal overrides."""
+    """Whether an order's wait comes from a Retry-After, and ARI has requested a renewal since it began.
+
+    The authority's newer instruction wins, so the wait then ends at `requested_at` at the latest.
+    """
     return wait.is_demanded and wait.since < requested_at
 
 
@@ -339,7 +349,8 @@ def record_order_failure(
     unused += [rate_limits.duplicate_limit(order.names), *rate_limits.domain_limits(order.names)]
     changes = rate_limits.refund(records, unused, order.since) | {wanted.order_key: None}
     for host, (why, addresses) in failed.items():
-        # The back-off is capped, so that even a short-lived certificate gets several attempts in time.
+        # If the current certificate has this host, the back-off is capped at about a twentieth of its
+        # lifetime, so that the renewal is tried several times before it expires.
         is_urgent = current is not None and host in current.hosts and now < current.expires
         longest = min(max(current.lifetime // 20, _HOST_WAITS[0]), DAY) if current and is_urgent else DAY
         steps = _HOST_WAITS if addresses else _UNRESOLVED_WAITS

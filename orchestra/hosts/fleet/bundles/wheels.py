@@ -1,9 +1,11 @@
 """Collects the Python libraries that Orchestra needs on a host, for `orchestra fleet` to send there.
 
-`orchestra fleet` installs a cluster on hosts over SSH, from a "bundle" of archives, of which this module
-makes one. If all libraries that are installed on the user's computer suit the host's platform, those are
-packed. Otherwise pip downloads wheels for that platform. The parameter `workspace` provides a download cache,
-unused scratch paths (`new_path`), and a callback for messages to the user (`report`).
+`orchestra fleet` installs a cluster on hosts over SSH. It sends each host a "bundle", a set of archives. This
+module builds the archive with the libraries. If the copies that are installed on the user's computer all suit
+the host's platform, those are packed. Otherwise pip downloads wheels for that platform.
+
+The parameter `workspace` provides a download cache, unused scratch paths (`new_path`), and a callback for
+messages to the user (`report`).
 """
 
 import asyncio
@@ -40,7 +42,7 @@ _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # checkers, and the files in which pip notes how a library was installed.
 _EXCLUDED: Final = re.compile(
     r"^/|(^|/)\.\./|\.(pyc|pyi|pyx|pxd|pxi|c|cpp|h)$|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)$"
-    # The extensions of the CEL library take 48 MB, and Orchestra loads none of them.
+    # Orchestra evaluates CEL expressions with this library, but imports nothing from its 48 MB folder `ext`.
     r"|^cel_expr_python/ext/"
 )
 # These libraries are needed only to evaluate CEL expressions. Their wheels need glibc 2.27, which an
@@ -175,8 +177,8 @@ def _files(found: Iterable[Distribution]) -> Iterator[PackedFile]:
             if not path.is_dir():
                 # These folders of an unpacked wheel belong directly in site-packages.
                 name = re.sub(r"^[^/]+\.data/(purelib|platlib)/", "", str(file))
-                # With the `path` of the local file, `pack` can reuse its cached bytecode.
-                yield PackedFile(name, path.read_bytes(), path)
+                # `pack` reuses the bytecode that Python has cached for `local_copy`, instead of compiling.
+                yield PackedFile(name, path.read_bytes(), local_copy=path)
 
 
 async def _download(requirements: Sequence[str], platform: HostPlatform, workspace: BuildWorkspace) -> Path:
@@ -193,10 +195,10 @@ async def _download(requirements: Sequence[str], platform: HostPlatform, workspa
     wheels = workspace.new_path()
     folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
-    # If pip is not installed, `run_pip` raises an error that names this purpose. It returns "" on success,
-    # or else the end of pip's output. `markers` makes pip evaluate environment markers as on the host.
-    purpose = f"a bundle for {platform}"
-    if failure := await run_pip("download", *arguments, needed_by=purpose, markers=platform.markers()):
+    # `run_pip` returns "" on success, or else the end of pip's output. `markers` makes pip evaluate
+    # environment markers as on the host. `needed_by` is text for the error that pip is not installed.
+    needed_by = f"a bundle for {platform}"
+    if failure := await run_pip("download", *arguments, needed_by=needed_by, markers=platform.markers()):
         raise OrchestraError(_explain_failure(failure, platform))
     await asyncio.to_thread(_extract, wheels, folder)
     _, missing = _resolve(requirements, platform, [str(folder)], platform.tags())

@@ -5,8 +5,9 @@ etcd's operations. Its value names the Service. The allocator writes nothing its
 `ReservationSet`: the keys to create and the operations that delete keys, which become part of the transaction
 that writes the Service.
 
-A `Reservation` has a key, a value, and optionally a function that builds the user's error if the key is
-taken. Without that function, the write is retried with another port.
+A `Reservation` is one key to create, with its value. If the key exists already, the transaction fails. For a
+port that the user has chosen, the reservation also has a function that builds the error for that case. For a
+port that was picked at random it has none, and the write is retried with another port.
 """
 
 import random
@@ -93,7 +94,8 @@ def release_node_ports(old: core.Service, new: core.Service | None = None) -> li
     ops: list[Op] = []
     for port in sorted(_node_ports_of(old).keys() - _node_ports_of(new).keys()):
         delete = DeleteRange(port_key(port))
-        # Orchestra 0.3.0 stored a healthCheckNodePort without allocating it, so another Service may have it.
+        # Orchestra 0.3.0 created no key for a healthCheckNodePort. For a Service that was created by that
+        # release, the key may thus belong to another Service, so it is deleted only if it names `old`.
         is_own = Compare(delete.key, CompareTarget.VALUE, CompareResult.EQUAL, _owner(old))
         ops.append(Txn([is_own], [delete]) if port == old.spec.healthCheckNodePort else delete)
     return ops
@@ -112,11 +114,11 @@ class NodePortAllocator:
         Raises: Invalid for a port outside the range; TooManyRequests when all are taken.
         """
         spec = new.spec
-        held = _node_ports_of(old)
-        named = _node_ports_of(new)
+        old_ports = _node_ports_of(old)
+        requested_ports = _node_ports_of(new)
         reservations = []
-        for number, path in named.items():
-            if number in held:
+        for number, path in requested_ports.items():
+            if number in old_ports:
                 continue
             if not NODE_PORT_FIRST <= number <= NODE_PORT_LAST:
                 valid = f"The range of valid ports is {NODE_PORT_FIRST}-{NODE_PORT_LAST}"
@@ -129,12 +131,13 @@ class NodePortAllocator:
                 )
             )
         lacking = [port for port in spec.ports if not port.nodePort and allocates_node_ports(spec)]
-        # Each group gets one free node port. Kubernetes shares node ports only when a Service is created.
+        # Each group gets one free node port. As in Kubernetes, ports such as 53/TCP and 53/UDP are grouped
+        # only when the Service is created. In an update, each port gets its own node port.
         groups = _share_node_ports(spec, lacking) if old is None else [[port] for port in lacking]
         lacks_health_check_port = has_health_check(spec) and not spec.healthCheckNodePort
         if groups or lacks_health_check_port:
             count = len(groups) + (1 if lacks_health_check_port else 0)
-            free = await self._pick_free_ports(count, {*held, *named})
+            free = await self._pick_free_ports(count, {*old_ports, *requested_ports})
             reservations += [Reservation(port_key(number), _owner(new)) for number in free]
             if lacks_health_check_port:
                 spec.healthCheckNodePort = free.pop()

@@ -12,7 +12,8 @@ from typing import Final
 
 # Each text has to fit into one of HAProxy's buffers, also after escaping.
 TEXT_BYTES_MAX: Final = 4096
-# A match that takes more steps fails. Patterns are written for RE2, but HAProxy's PCRE backtracks.
+# A regular expression fails to match after this many steps. Users' patterns are in RE2's syntax, and RE2 runs
+# in linear time. But HAProxy runs them with PCRE, whose backtracking can take exponential time.
 _PATTERN_STEPS_MAX: Final = 100_000
 # The bytes to escape: all except printable ASCII, and also space, both quotes, #, $ and the backslash.
 _SPECIAL: Final = re.compile(rb"[^!%&(-\[\]-~]")
@@ -81,5 +82,5 @@ def header_value(text: str) -> str:
 
 def anchored_pattern(pattern: str) -> str:
     """Anchors a pattern at both ends, and limits its backtracking. Raises: UnservableRule."""
-    # \E ends an open \Q, and means nothing otherwise.
+    # A pattern may use \Q to make all that follows literal. \E ends that before our `)`, or else is ignored.
     return rf"(*LIMIT_MATCH={_PATTERN_STEPS_MAX})^(?:{checked_text(pattern, 'the pattern')}\E)\z"

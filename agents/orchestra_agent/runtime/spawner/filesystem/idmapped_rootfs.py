@@ -1,10 +1,11 @@
 """Builds the root file system for a pod with `hostUsers: false`, so that files keep their owners in the pod.
 
-A container's root is an overlay on top of an image's layers or, if the container runs a program that is
-installed on the node, on top of the node's own files. Each layer and each volume gets an ID-mapped mount,
-through which a file that has uid N on disk also has uid N in the pod's user namespace. `rootfs` builds the
-root from these mounts. The node's own files and devices are not mapped, so in the pod they belong to
-`nobody`.
+A container's root is an overlay on top of an image's layers. Unlike in Kubernetes, a container may also have
+no image, and run a program that is installed on the node. Its overlay is then on top of the node's own files.
+
+Each layer and each volume gets an ID-mapped mount, through which a file that has uid N on disk also has uid N
+in the pod's user namespace. `rootfs` builds the root from these mounts. The node's own files and devices are
+not mapped, so in the pod they belong to `nobody`.
 
 Source: mount_setattr(2), "ID-mapped mounts".
 """
@@ -40,7 +41,8 @@ def build(
     builtin_layers = (
         # Supplies the mount points that an image may lack.
         node.mount_points_layer,
-        # Despite its name, this is the almost empty root of a container without an image.
+        # An almost empty layer. It stands in for the image if a container has none, and may see only selected
+        # paths of the node.
         node.image_layer,
         # Hides the node's /tmp, /run and Orchestra's data from a container that sees the node's files.
         f"{node.directory}/node",
@@ -59,9 +61,10 @@ def build(
     # With a file system uid other than 0, the kernel has dropped the capabilities that concern files, such as
     # CAP_DAC_OVERRIDE. The mask -1 restores all capabilities.
     syscalls.set_capabilities(-1)
-    if config["base"] == "image":
-        # `stage` mounts the container's future /dev in a scratch directory. It has run before, and made a
-        # /dev that belongs to the node's root user. This covers it with one that belongs to the pod's.
+    runs_image = config["base"] == "image"
+    if runs_image:
+        # This process has already prepared a tmpfs that will become the container's /dev, but that belongs to
+        # the node's root user. `stage` prepares it again, now owned by the pod's root user.
         image_mounts.stage(node, users.first_id)
     # Only the volumes that the agent (the node daemon, like the kubelet) has requested are mapped. The mounts
     # that `rootfs.build` adds itself, such as /dev/shm and /etc/hosts, have the right owners already.
@@ -70,7 +73,7 @@ def build(
     for fd, mount in volumes:
         if (
             (mount.source, mount.target) in requested
-            # `mount.volume` is the source directory. If that is a layer, the first loop has mapped it.
+            # `mount.volume` is the volume's directory. If it is one of `layers`, it is ID-mapped already.
             and mount.volume not in layers
             and not _has_devices(fd, mount)
         ):

@@ -90,8 +90,9 @@ def gateway_status(
 ) -> Json:
     """The status of a Gateway. `attached` counts the routes of a listener, by its name.
 
-    `programmed` has the part of the status that depends on the nodes: the addresses, the Gateway's condition
-    Programmed, and by listener the conditions Programmed (`listeners`) and ResolvedRefs (`resolved`).
+    `programmed` has the parts of the status that depend on the nodes:
+    - `addresses` and `programmed`: the Gateway's addresses, and its condition Programmed.
+    - `listeners` and `resolved`: each listener's conditions Programmed and ResolvedRefs, by its name.
     """
     generation = plan.resource.metadata.generation
     old = {each["name"]: each for each in before.get("listeners", ())}
@@ -149,9 +150,9 @@ def route_status(
 ) -> Json:
     """Returns the status of a route. If `plan` is None, Orchestra's entries are removed.
 
-    refusal: why a node's HAProxy cannot serve one of the route's rules, or "".
-    conflicts: its rules that are not served because older routes take precedence. A conflict's `winner` names
-        the route that is served instead.
+    refusal: the error that a node has reported for a rule of the route that HAProxy cannot serve, or "".
+    conflicts: the route's rules that are not served because older routes take precedence. A conflict's
+        `winner` names an older route that matches the same requests, and gets them.
     """
     stored = before.get("parents", [])
     parents = [each for each in stored if each["controllerName"] != CONTROLLER]
@@ -181,7 +182,8 @@ def _amend_accepted(
             False, "UnsupportedValue", f"The proxy answers 500 for a rule that it cannot serve: {refusal}"
         )
     if names := sorted({conflict.host.name or "*" for conflict in conflicts if not conflict.winner}):
-        # A conflict has no winner if this route's rules would exceed the limit of rules for one hostname.
+        # Orchestra limits the number of rules for one hostname, and older routes count first. A conflict
+        # without a winner means that this route's rules for the hostname do not fit within that limit.
         message = f"Older routes have all the rules that one host may have: {', '.join(names)}"
         return ConditionValue(False, "UnsupportedValue", message)
     if conflicts:

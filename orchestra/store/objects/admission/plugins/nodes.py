@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 class NewNodeTaint(Plugin["core.Node"]):
     """Taints a Node that is created through the API as not ready, so that it gets no pods yet.
 
-    The taint is removed when the node's agent (Orchestra's kubelet) connects. A Node that Orchestra registers
-    for a connecting agent does not go through this plugin, because it is ready.
+    The taint is removed when the node agent (Orchestra's kubelet) connects to the control plane. If an agent
+    connects and has no Node yet, the control plane creates the Node itself, without this taint.
     """
 
     kinds = (NODE,)

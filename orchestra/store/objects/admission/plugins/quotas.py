@@ -30,11 +30,11 @@ from orchestra.store.objects.reservations import Reservation, ReservationSet, re
 QUOTA_NAMESPACES_MAX: Final = 4096
 # The subresources through which an update can change an object's resource usage; "" is the object itself.
 _USAGE_SUBRESOURCES: Final = ("", "resize")
-# The work of applying LimitRanges is the number of a pod's containers times the number of quantities in the
-# ranges. Above COMBINATIONS_MAX a new pod is refused, because copying the ranges' defaults into every
-# container could make it huge. Above _FEW_COMBINATIONS, `run_pure_for_kind` is told to do the work in a
-# thread, off the event loop. Ordinary pods and ranges have fewer than a hundred combinations.
+# The work of applying LimitRanges is counted in "combinations": the number of a pod's containers times the
+# number of quantities in the ranges. Ordinary pods and ranges have fewer than a hundred. A new pod above this
+# limit is refused, because copying the ranges' defaults into every container could make it huge.
 COMBINATIONS_MAX: Final = 20_000
+# With more combinations than this, the work is done in a thread, so that it does not block the event loop.
 _FEW_COMBINATIONS: Final = 500
 _VIOLATIONS_SHOWN: Final = 100
 
@@ -43,6 +43,7 @@ class LimitRanger(LookupPlugin[ObjectWithSpec]):
     """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims.
 
     The base class provides `_lookups`, a cache through which a plugin reads other objects.
+    `run_pure_for_kind(kind, is_long, function)` calls the function, in a thread if `is_long` is true.
     """
 
     kinds = limit_ranges.LIMITED_KINDS
@@ -103,7 +104,7 @@ class Quotas:
         if request.operation is CREATE:
             return kind.namespaced and kind is not EVENT
         # USAGE_FUNCTIONS has the kinds whose usage depends on their spec; other objects are only counted.
-        # `removes` means that the write deletes the object. `existing` is `old`, asserted not to be None.
+        # `removes` means that the write deletes the object. `existing` is the object before the update.
         return (
             request.subresource in _USAGE_SUBRESOURCES
             and kind in quotas.USAGE_FUNCTIONS
@@ -134,8 +135,8 @@ class Quotas:
         # A dry run has no transaction that would check the assumption that there is no quota.
         if namespace not in self._locks and not request.dry_run:
             return _without_quota(namespace)
-        # The transaction condition `no_new_quotas` holds until one of the namespace's quotas is created or
-        # changed.
+        # `no_new_quotas` is a precondition for the transaction. It fails if a quota of the namespace is
+        # created or changed after this read.
         found, no_new_quotas = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
         if not found:
             self._locks.pop(namespace, None)
@@ -165,10 +166,9 @@ class Quotas:
                 existing = [each for each in existing if each.metadata.name != new.metadata.name]
             used |= quotas.total(quota, kind, existing, now_ns)
             _forbid(request, quotas.why_exceeded(quota, used, growth))
-        # This reservation stores the updated quota in the write's transaction.
-        return rewrite_reservation(
-            quotas.with_usage(quota, used | {name: used[name] + growth[name] for name in growth})
-        )
+        charged = quotas.with_usage(quota, used | {name: used[name] + growth[name] for name in growth})
+        # The reservation makes the write's transaction overwrite the stored quota with `charged`.
+        return rewrite_reservation(charged)
 
 
 @lru_cache(256)
@@ -183,5 +183,6 @@ def _without_quota(namespace: str) -> ReservationSet:
 def _forbid(request: Request, why: str) -> None:
     """Raises Forbidden, unless `why` is empty."""
     if why:
-        # The name omits the random suffix, so that all retries of a controller report the same message.
+        # For a generated name, the error shows only the prefix. The random suffix would give each retry of a
+        # controller a different message.
         raise forbidden(request.kind.resource, request.obj.metadata.generateName or request.name, why)
