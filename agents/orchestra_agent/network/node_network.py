@@ -1,10 +1,10 @@
-"""The top of the agent's networking: decides how the node's pods are connected, and coordinates all parts.
+"""Decides how a node's pods are connected, and coordinates all networking parts of the node agent.
 
 A node is in one of two modes. With a pod network, each pod has addresses of its own, and nftables serves
 Services. Without a pod network, pods share the node's network, and a userspace proxy in the agent serves
-Services. Cluster IPs do not work then, so `Fallback` gives each Service a loopback address, and lists it in
-the pods' /etc/hosts. A rootless agent (one that is not root) combines both modes: its pod network is in a
-separate network namespace, and the proxy and the fallback serve Services in the machine's own namespace.
+Services. Cluster IPs do not work then, so the "fallback" gives each Service a loopback address, and lists it
+in the pods' /etc/hosts. A rootless agent (one that is not root) combines both modes: its pod network is in a
+separate network namespace, while the proxy and the fallback serve Services in the host's network namespace.
 
 The layout is the node's address ranges and device names, and is None without a pod network. Its `families`
 have the ranges of each IP family. It follows from the topology: the address ranges of the cluster and of all
@@ -12,8 +12,9 @@ nodes, which a master (a control-plane server) sends. `daemon/updates.py` passes
 and calls `sync` when Services have changed. Devices, routes and rules live in the kernel, so they keep
 working while the agent restarts.
 
-`netns.pod_network` describes the network namespace that holds the pod network. A *path* is the way to another
-node's pods, directly or through a VXLAN tunnel. The agent checks each path with ICMP probes.
+The global object `netns.pod_network` describes the network namespace that holds the pod network. A *path* is
+the way to another node's pods, directly or through a VXLAN tunnel. The agent checks each path with ICMP
+probes. It reports the network's state in two Node conditions of Orchestra's: PodNetwork and PoliciesEnforced.
 """
 
 import asyncio
@@ -112,8 +113,8 @@ class NodeNetwork:
         # Why this agent can never have a pod network, whatever the topology is; "" if it can.
         self._why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # The value of the Node label orchestra.dev/network. PODS means a pod network, and HOST none. VXLAN
-        # means a pod network that other nodes reach only through a VXLAN tunnel. That is so if --network asks
-        # for it, or if the agent is rootless and has such a tunnel (`tunnel_source` is its source address).
+        # means a pod network that other nodes reach only through a VXLAN tunnel: either --network asks for
+        # that, or the agent is rootless and has a tunnel, whose source address is `tunnel_source`.
         self.label: str = PODS
         if self._why_unsupported:
             self.label = HOST
@@ -134,13 +135,14 @@ class NodeNetwork:
             self.catalog,
             self._rules,
             listener.record_event,
-            self._routes.probe_now,
+            # A node that stops responding makes the agent probe the paths at once.
+            on_peer_silent=self._routes.probe_now,
         )
         # Warns when a Service's node port hides a program that listens on the same port of the machine.
         self._shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
         )
-        # Serves kube-proxy's ports for health checks.
+        # The agent replaces kube-proxy, so it serves kube-proxy's health check endpoints, such as /healthz.
         self.health_ports = HealthPorts(settings.health_port, self._health)
         # The wall time at which the condition PodNetwork last changed, or else at which the agent started.
         self._condition_changed_at = time.time()
@@ -172,8 +174,9 @@ class NodeNetwork:
             return condition.host_network(self._why_no_pod_network)
         layout = self.pods.layout
         routes = self._routes
-        # `routes.state` is the result of the last writing of the routes. `faults` are those that the probes
-        # have found, such as packet loss. `send_only_nodes` send packets, but seem to receive none.
+        # `routes.state` is the result of the last update of the routes. `faults` are problems that the probes
+        # have found, such as packet loss. `send_only_nodes` are NotReady nodes whose probes arrive here, but
+        # which do not answer this node's probes.
         if netns.pod_network.is_rootless and not (self._rules.error or routes.faults or routes.state.error):
             return condition.rootless_network(layout)
         return condition.pod_network(
@@ -244,6 +247,7 @@ class NodeNetwork:
             # Repairs the routes whenever the machine's network changes.
             "peers": self._routes.watch_kernel,
             "probes": self._routes.check_paths,
+            # Adjusts the routes and the Service rules to what the probes have found.
             "paths": self._routes.apply_check_results,
         }
         if netns.pod_network.is_rootless:
@@ -253,13 +257,13 @@ class NodeNetwork:
             supervisor.start("network-namespace-holder", supervise_holder)
         else:
             tasks |= {
-                # If several nodes share a machine, a lock decides which of them routes the connections that
-                # the machine's own programs open to cluster IPs.
+                # Lets programs outside pods reach cluster IPs. If several nodes share a machine, only the one
+                # that gets a machine-wide lock does this.
                 "host": self._routes.serve_host,
                 "firewall": partial(self.firewall.run, self._layout_lock),
                 "shadowed-ports": self._shadowed_ports.run,
-                # Exempts from hostPort rules the loopback addresses at which a local program listens on the
-                # same port. Otherwise a pod with hostPort 53 would get a local DNS resolver's queries.
+                # Keeps hostPorts from taking over ports on which a program listens at a loopback address. For
+                # example, a pod with hostPort 53 must not get the queries for a resolver at 127.0.0.53.
                 "loopback": self.pods.loopback.run,
             }
         for name, run in tasks.items():
@@ -284,9 +288,9 @@ class NodeNetwork:
 
         Returns a task that ends when the changes are in effect, or None if they already are.
         """
-        # Stopping a pod would reset the connections that its server has not accepted yet. So the proxy may
-        # return a task that waits, for at most a second, until the pods that were just removed from Services
-        # have begun to respond on all their connections.
+        # A pod that was removed from a Service may be stopped next, which would reset the connections that it
+        # has not accepted yet. So the proxy's task, if any, waits up to a second until such pods have sent
+        # some data on each proxied connection, which proves that they have accepted it.
         proxy_drained = await self._proxy.sync()
         if self.pods.layout is None:
             return proxy_drained
@@ -310,7 +314,7 @@ class NodeNetwork:
         for task in self._sync_tasks:
             task.cancel()
         await self._rules.set_layout(None)
-        await self.policies.use(None)
+        await self.policies.use(layout=None)
         if remove:
             await self._remove_from_kernel()
 
@@ -318,6 +322,7 @@ class NodeNetwork:
 
     async def configure(self) -> None:
         """Brings the node's network in line with the current topology and the node's address."""
+        # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)
         if not self.is_mode_known:
             return
@@ -343,6 +348,7 @@ class NodeNetwork:
             if layout != before:
                 # The proxy needs the node's zone for the topology hints of EndpointSlices.
                 self._proxy.zone = layout.zone if layout is not None else ""
+                # The proxy leaves the Services that fail this test to the nftables rules.
                 self._proxy.serve_only(self._needs_proxy)
         await self._listener.ranges_changed()
         self._report_condition()
@@ -389,14 +395,15 @@ class NodeNetwork:
 
     async def _set_up(self, layout: NetworkLayout) -> str:
         """Creates the pod network in the kernel. Returns what prevents that, or "". Raises: OSError."""
-        # The gateway address is the node's own address in its pod CIDR.
+        # The pods' gateway is a network device with the node's own address in its pod CIDR.
         gateway = str(layout.families[0].gateway)
-        has_gateway = devices.exists(self._names) and netns.in_pod_network(is_assigned)(gateway)
+        is_assigned_in_pod_namespace = netns.in_pod_network(is_assigned)
+        has_gateway = devices.exists(self._names) and is_assigned_in_pod_namespace(gateway)
         if has_gateway and (self._has_inherited_pods or self.pods.layout is not None):
             # Pods may be using this network, so it is taken over without further checks.
             await in_thread(devices.make_gateway, layout)
-            # If the node's nftables tables exist, their rules are newer than the Services that the agent has
-            # saved on disk. So they stay until a master has sent the current Services.
+            # The agent's saved copy of the Services may be older than the rules in the kernel. So if the
+            # node's nftables tables exist, they stay until a master has sent the current Services.
             await self._configure_services(layout, sync=not has_tables(layout))
             return ""
         if not has_gateway:
@@ -413,7 +420,7 @@ class NodeNetwork:
         # Only the primary IP family is checked: a firewall that blocks the second is no reason to give up
         # both.
         problem = await self.firewall.check(replace(layout, families=layout.families[:1]))
-        # The message in `problem` ends with advice on how to change the firewall, which this continues.
+        # `problem` ends with advice on how to change the firewall. The user must then also restart the agent.
         return f"{problem}, and restart the agent" if problem else ""
 
     async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:

@@ -1,18 +1,18 @@
 """Resolves the SOURCE, DESTINATION and PORT arguments of `orchestra can-reach`.
 
-That command reports whether NetworkPolicies allow a connection. It uses these terms:
+That command reports whether NetworkPolicies allow a connection. Unlike Kubernetes, Orchestra has an ingress
+proxy and a DNS server built into each node. This module uses these terms:
 
-- An "end" (`TrafficEndpoint`) is a single network peer. Its `Role` says what it is: a POD, a NODE (anything
-  in a node's own network namespace), an address OUTSIDE the cluster, or the ingress PROXY or the DNS server
-  that is built into each node. PROXY_ENDPOINT and DNS_ENDPOINT are a proxy and a DNS server without a node
-  or an address, for when the node does not matter. `host_endpoint` returns the NODE end for a Node object.
+- An "end" (`TrafficEndpoint`) is the source or the destination of a connection. Its `Role` says what it is: a
+  POD, a NODE (anything in a node's own network namespace), an address OUTSIDE the cluster, or a node's PROXY
+  or DNS server. PROXY_ENDPOINT and DNS_ENDPOINT are ends without an address, which stand for any node's proxy
+  and DNS server. `host_endpoint` returns the NODE end for a Node object.
 - A "party" is what one argument names: some ends, such as the pods of a workload, or a Service.
 - A "target" is an end and a port at which connections to the destination finally arrive, after a Service, a
   node port or a hostPort has been translated.
 
-`PolicyEvaluator.endpoint_at` finds the end that has an IP address. It needs only the pods and the nodes, so
-the evaluator's other arguments are empty here. `cluster.note` adds a remark to the command's answer. A kind's
-`message` is its protobuf class, and FINISHED has the pod phases Succeeded and Failed.
+`PolicyEvaluator` is used here only for `endpoint_at`, which finds the end that has an IP address.
+`cluster.note` adds a remark to the command's output. A kind's `message` is its protobuf class.
 """
 
 from collections.abc import Iterator
@@ -116,6 +116,7 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
     """Resolves a SOURCE or DESTINATION argument. Raises: UsageError, ApiError, OrchestraError."""
     if argument == "proxy":
         if not is_source:
+            # Clients reach the proxy at the nodes' own addresses, which no pod selector matches.
             cluster.note("As a destination, the proxy is a port of its nodes, which only an ipBlock matches.")
             return Party(
                 [host_endpoint(each) for each in cluster.nodes.values()] or [TrafficEndpoint(Role.NODE)]
@@ -156,7 +157,8 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
 
 async def _pods_of(cluster: ReachabilityReader, obj: ApiObject, argument: str) -> list[core.Pod]:
     """Returns the live pods of a workload or a Service, or else a stand-in built from the pod template."""
-    # A strategy has the rules of one kind. Only kinds with a `spec.template` have a `WorkloadStrategy`.
+    # A strategy has the code that is specific to one kind, as in Kubernetes' API server. It is a
+    # `WorkloadStrategy` if the kind has a `spec.template`.
     strategy = strategy_of(kind_of(obj))
     if isinstance(obj, CRON_JOB.message):
         template = obj.spec.jobTemplate.spec.template
@@ -181,10 +183,11 @@ def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> T
     node = cluster.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
         return pod_endpoint(pod)
-    # The ingress proxy appears in the API as a mirror pod (only those have a `mirrored_hash`). Although it is
-    # in the node's network, it connects from an address of its own, so policies can select it as a source.
-    # `proxy_and_dns_endpoints` yields the proxy's end first.
-    if is_source and mirrored_hash(pod) and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
+    # The ingress proxy appears in the API as a mirror pod with PROXY_LABELS. Although it is in the node's
+    # network, it connects from an address of its own, so policies can select it as a source.
+    is_mirror_pod = bool(mirrored_hash(pod))
+    if is_source and is_mirror_pod and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
+        # `proxy_and_dns_endpoints` yields the proxy's end first.
         return next(proxy_and_dns_endpoints(node or core.Node()), PROXY_ENDPOINT)
     cluster.note(
         f"Pod {name_of(pod)} is in its node's network, so it counts as the node, and no policy holds for it."
@@ -192,24 +195,25 @@ def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> T
     addresses = tuple(canonical_address(each.ip) for each in status.hostIPs) or tuple(
         filter(None, [status.hostIP])
     )
-    # The node's name is both the end's `name` and its `node`.
-    return TrafficEndpoint(Role.NODE, pod.spec.nodeName, pod.spec.nodeName, addresses, ports=named_ports(pod))
+    return TrafficEndpoint(
+        Role.NODE, name=pod.spec.nodeName, node=pod.spec.nodeName, addresses=addresses, ports=named_ports(pod)
+    )
 
 
 async def _party_at_address(cluster: ReachabilityReader, address: str, *, is_source: bool) -> Party:
     version = ip_address(address).version
-    end = PolicyEvaluator((), await cluster.list_all_namespaces(POD), (), cluster.nodes.values()).endpoint_at(
-        address
-    )
+    pods = await cluster.list_all_namespaces(POD)
+    evaluator = PolicyEvaluator(policies=(), pods=pods, namespaces=(), nodes=cluster.nodes.values())
+    end = evaluator.endpoint_at(address)
     if end.role is Role.OUTSIDE and not is_source:
         for service in await cluster.list_all_namespaces(SERVICE):
             load_balancer_ips = (each.ip for each in service.status.loadBalancer.ingress)
             if address in (*service.spec.clusterIPs, *service.spec.externalIPs, *load_balancer_ips):
                 return Party(service=service, version=version)
-    # A policy's pod selectors match the DNS server only as a destination, and the proxy only as a source. So
-    # the DNS server's address as a source, or the proxy's as a destination, counts as an address of the node.
+    # Policies treat the built-in DNS server like a pod only when it receives a connection, and the proxy only
+    # when it opens one. In the opposite direction, each of them counts as its node.
     if end.role is (Role.DNS if is_source else Role.PROXY):
-        end = TrafficEndpoint(Role.NODE, end.node, end.node, (address,))
+        end = TrafficEndpoint(Role.NODE, name=end.node, node=end.node, addresses=(address,))
     return Party([end], version=version, is_node=end.role is Role.NODE)
 
 
@@ -278,11 +282,12 @@ async def _service_targets(
         if service.spec.selector
         else await cluster.list_all_namespaces(POD)
     )
-    evaluator = PolicyEvaluator((), pods, (), cluster.nodes.values())
+    evaluator = PolicyEvaluator(policies=(), pods=pods, namespaces=(), nodes=cluster.nodes.values())
     by_name = {name_of(pod): pod for pod in pods}
     has_ready = any(is_ready(endpoint) for each in slices for endpoint in each.endpoints)
     # Without a ready endpoint, terminating ones that still serve are used as a last resort. That is not so
-    # for a headless Service, nor while connections wait for a workload that is scaled to zero to start again.
+    # for a headless Service, nor while connections are "held": Orchestra can scale an idle workload to zero,
+    # and then keeps new connections waiting until it has a ready pod again.
     falls_back = not has_ready and not are_connections_held(slices) and service.spec.clusterIP != "None"
     is_used = is_last_resort if falls_back else is_ready
     targets = []
@@ -318,15 +323,15 @@ async def _targets_behind_node(
     cluster: ReachabilityReader, party: Party, port: Port
 ) -> list[ConnectionTarget] | None:
     """Returns the targets of a node port or a hostPort, or None if the port is neither."""
-    (node,) = party.ends
+    (node_end,) = party.ends
     wanted = port.value, port.protocol or "TCP"
     for service in await cluster.list_all_namespaces(SERVICE):
         for each in service.spec.ports:
             if (each.nodePort, each.protocol) == wanted:
                 found = await _service_targets(cluster, service, each, party.version)
-                return [replace(target, entry=(node, each.nodePort)) for target in found]
+                return [replace(target, entry=(node_end, each.nodePort)) for target in found]
     for pod in await cluster.list_all_namespaces(POD):
-        if pod.spec.nodeName != node.node:
+        if pod.spec.nodeName != node_end.node:
             continue
         end = pod_endpoint(pod)
         if not end.addresses:
@@ -334,7 +339,7 @@ async def _targets_behind_node(
         # These are the ports of the regular containers and of the sidecars.
         for declared in long_running_ports(pod.spec):
             if (declared.hostPort, declared.protocol) == wanted:
-                entry = node, declared.hostPort
+                entry = node_end, declared.hostPort
                 return [
                     ConnectionTarget(
                         end, declared.protocol, declared.containerPort, party.version, entry=entry

@@ -1,9 +1,9 @@
-"""Validates custom objects against their schemas in the command line itself, for dry runs.
+"""Validates custom objects against their schemas on the client side, for the CLI's dry runs.
 
 `manifest_errors.validate_locally` calls it. Validation rules in CEL are skipped: only the server evaluates
 them. A DefinedKind is a kind whose CustomResourceDefinition is among the manifests, and its `props` is the
-schema from there. A kind's `served` has its names and subresources, as API discovery would list them. A
-ParsedObject is a custom object together with its kind.
+schema from there. `kind.served` is the kind's entry in API discovery, with its resource name and its
+subresources. A ParsedObject is a custom object together with its kind.
 """
 
 import json
@@ -59,8 +59,8 @@ def violations_in(schema: CustomSchema, obj: ParsedObject) -> list[Violation]:
     """Validates a new object as the server would. If it has unknown fields, only those are returned."""
     # `manifest_of` returns the object as parsed JSON. The steps below modify it in place, so it is copied.
     data = clone(manifest_of(obj))
-    # Pruning removes and reports unknown fields (with the reason UNKNOWN), and malformed fields of the
-    # Kubernetes objects that are embedded in this one.
+    # `prune` removes unknown fields, and returns a problem with the reason UNKNOWN for each. Its other
+    # problems are about malformed fields in embedded objects (x-kubernetes-embedded-resource).
     problems = schema.prune(data)
     if unknown := [each.violation() for each in problems if each.reason == UNKNOWN]:
         return unknown
@@ -72,5 +72,5 @@ def violations_in(schema: CustomSchema, obj: ParsedObject) -> list[Violation]:
     # The server would append five random characters to a generateName.
     metadata.name = metadata.name or f"{metadata.generateName}00000"
     metadata.namespace = metadata.namespace if obj.custom_kind.namespaced else ""
-    validate_metadata(errors, metadata, obj.custom_kind, dns_subdomain)
+    validate_metadata(errors, metadata, obj.custom_kind, name_check=dns_subdomain)
     return [*errors.violations, *(each.violation() for each in problems), *schema.validate(data)]

@@ -1,7 +1,7 @@
 """Implements `orchestra create ingress`, which builds an Ingress from rules in kubectl's notation.
 
-`create.py` registers the command. The module `generated` has the parsers for arguments and flag values that
-the subcommands of `create` share. A `Session` is one run of a command, with its arguments and parsed flags.
+`create.py` registers the command. The module `generated` is not generated code: it has the argument parsers
+that the subcommands of `create` share. A `Session` is one run of a command, with its arguments and flags.
 """
 
 import re
@@ -69,13 +69,12 @@ def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") ->
 async def _create_ingress(session: Session) -> int:
     options = session.options
     changes = ChangePrinter(session)
-    ingress = build_ingress(
-        generated.one_name(session.arguments, "ingress"), options.rule, options.default_backend
-    )
+    name = generated.one_name(session.arguments, subcommand="ingress")
+    ingress = build_ingress(name, options.rule, options.default_backend)
     ingress.metadata.annotations.update(generated.annotations(options.annotation))
     if class_name := getattr(options, "class"):
         ingress.spec.ingressClassName = class_name
-    # This creates the Ingress and prints a line about it. `finish` prints the object if -o asks for that.
+    # `create` sends the Ingress to the server and prints a line about it. `finish` prints the object for -o.
     await changes.create(ingress)
     changes.finish()
     return 0
@@ -83,10 +82,10 @@ async def _create_ingress(session: Session) -> int:
 
 INGRESS_COMMANDS = tuple(
     Command(
-        f"create {noun}",
-        "Create an ingress.",
-        "NAME --rule=HOST/PATH=SERVICE:PORT[,tls[=SECRET]] [options]",
-        (
+        name=f"create {noun}",
+        summary="Create an ingress.",
+        usage="NAME --rule=HOST/PATH=SERVICE:PORT[,tls[=SECRET]] [options]",
+        flags=(
             # kubectl's flags --dry-run, --output, --show-managed-fields, --field-manager and --validate.
             DRY_RUN,
             OUTPUT,
@@ -103,11 +102,11 @@ INGRESS_COMMANDS = tuple(
                 type="array",
             ),
         ),
-        """
+        examples="""
         orchestra create ingress web --rule='web.example.org/*=web:80'
         orchestra create ingress shop --rule='shop.example.org/api*=api:http,tls=shop-tls'
         """,
-        _create_ingress,
+        run=_create_ingress,
     )
     for noun in ("ingress", "ing")
 )

@@ -1,8 +1,8 @@
 """Prints the progress of `orchestra up`, and stops its local cluster at the end.
 
-`orchestra up` runs a whole cluster on this machine, as child processes. While idle, the command frees its
-memory by replacing itself with a tiny waiting program. When a signal arrives or a child exits, that program
-executes `up_resume.py`, which continues the command. Both `up.py` and `up_resume.py` use this module.
+`orchestra up` runs a whole cluster on this machine, as child processes. To save memory while idle, its own
+process calls exec to become a tiny program that only waits for a signal or for a child's exit. That program
+then calls exec to run `up_resume.py`, which continues the command. `up.py` and `up_resume.py` use this file.
 """
 
 import os
@@ -54,7 +54,7 @@ async def run_and_report(
 ) -> int:
     """Runs the cluster until `work` ends, then stops it and prints the outcome. Returns the exit code.
 
-    `work` gets the object that downloads HAProxy for the cluster's Ingresses, if the machine has none.
+    `work` gets an `HAProxyProvider`. It downloads HAProxy, which serves Ingresses, if the machine has none.
     """
     failed = False
     try:
@@ -71,6 +71,6 @@ async def run_and_report(
         from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries
 
         # The entries are identified by the addresses of the cluster's API servers.
-        remove_entries(KnownCluster(list(cluster.servers.values())), progress.say)
+        remove_entries(KnownCluster(masters=list(cluster.servers.values())), progress.say)
     progress.say("stopped" if cluster.data_dir.exists() else "stopped: no process, port or file is left")
     return 1 if failed else 0

@@ -1,8 +1,7 @@
 """Records an Event on an unschedulable pod that names the node which comes closest to fitting it.
 
-The Event gives users of `kubectl describe` a part of the answer of the diagnostic command `orchestra why`.
-The Scheduler starts the reporter and passes it pods, each with its "shape": the fields that affect
-scheduling.
+The Event shows up in `kubectl describe`, and refers to the command `orchestra why` for a full diagnosis. The
+Scheduler starts the reporter and passes it pods, each with its "shape": the fields that affect scheduling.
 
 A node's `distance` from fitting is the sum over its reasons to reject the pod. The lack of a resource counts
 as the missing fraction of the request, and any other reason counts as 1.
@@ -27,8 +26,7 @@ DELAY_SECONDS: Final = 2.0
 BACKLOG_MAX: Final = 1000
 # At most this many pods get their event after each delay.
 BATCH: Final = 50
-# The reporter sleeps for _PAUSE_SECONDS each time that it has examined this many nodes. That leaves about 90%
-# of the event loop's time to other tasks, such as scheduling.
+# The reporter sleeps for _PAUSE_SECONDS after examining this many nodes, so as not to slow down scheduling.
 _NODES_PER_SLICE: Final = 50
 _PAUSE_SECONDS: Final = 0.02
 
@@ -36,8 +34,8 @@ _PAUSE_SECONDS: Final = 0.02
 class NearestNodeReporter:
     """A background task. A pod gets one event each time that its unschedulable message changes.
 
-    `cycle` returns the scheduler's current SchedulingCycle, which has the filters and a `view` (a model of
-    the nodes and their pods). It is a function because the scheduler replaces that object when it restarts.
+    `cycle` returns the SchedulingCycle, which runs the scheduler's filters against `view`, its cache of nodes
+    and pods. It is a function because the scheduler replaces that object after a crash.
     """
 
     def __init__(
@@ -85,10 +83,9 @@ class NearestNodeReporter:
     async def _describe_nearest(self, shape: PodShape) -> str:
         """Describes why the nearest node rejects the pod. Returns "" if there is no node, or one fits now."""
         cycle = self._cycle()
-        # The event's readers may be allowed to see only this pod. With `name_of=None`, the reasons name no
-        # other pod, and no value of a node's label.
-        # `space` maps nodes to the needed and the free bytes of disk space for the pod's volumes. It is empty
-        # here, so a lack of disk space is reported without these numbers.
+        # The event's readers may be allowed to see only this pod. So the examiner gets no function to look up
+        # pod names (`name_of`), which makes it leave other pods and node label values out of the reasons.
+        # `space` could supply each node's needed and free disk bytes. The event does without these numbers.
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None
@@ -105,4 +102,5 @@ class NearestNodeReporter:
         if best is None:
             return ""
         _, name, reasons = best
+        # The text has the node's name and its reasons to reject the pod.
         return nearest_text(name, reasons) if reasons else ""

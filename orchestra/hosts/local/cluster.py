@@ -4,10 +4,10 @@ The processes are `orchestra master` (the control plane), named m1, m2, ..., and
 each node), named n1, n2, .... A "member" is any of these processes, or the masters' load balancer.
 
 To imitate separate machines, each master and agent gets its own loopback address from an `AddressBlock`,
-127.77.N.0/24. Other local clusters cannot take that block until its `lock` is closed. The masters' API ports
-are an exception: they are on 127.0.0.1 by default.
+127.77.N.0/24. The cluster reserves that block by holding a socket open (the block's `lock`). By default,
+however, the masters serve the Kubernetes API on 127.0.0.1, each on its own port.
 
-`orchestra up`, the demo, the benchmarks and the tests use this module.
+`orchestra up`, the benchmarks and the tests use this module.
 """
 
 import asyncio
@@ -43,8 +43,8 @@ __all__ = ["DEFAULT_PORT", "MASTERS_MAX", "LocalCluster", "LocalProcess", "desce
 
 log = get_logger("up")
 
-# The host ports for pods without a network of their own. Each agent gets a separate part of this range, which
-# is below the NodePorts and the kernel's ephemeral ports.
+# An agent assigns ports from this range to pods that share the machine's network instead of having their own
+# IP address. Each agent gets a separate part. The range is below the NodePorts and the ephemeral ports.
 FIRST_POD_PORT = 10_000
 LAST_POD_PORT = 29_999
 POD_PORTS_PER_AGENT_MAX = 1_000
@@ -71,12 +71,12 @@ class LocalCluster:
         data_dir: The folder for all data and logs. With None, a temporary one is used, and removed
             at the end.
         port: The first master's API port on 127.0.0.1. The other masters get the following ports. If it is 0
-            or in use, other addresses are chosen.
+            or in use, free ports or the masters' own loopback addresses are used instead.
         exact_port: Whether a port that is in use is an error instead.
         capacity, runtime: The values of the agents' flags --capacity (the node's resources) and --runtime
             (how pods are isolated).
         master_flags, agent_flags: Further command-line arguments for each master and each agent.
-        store: The etcd:// URL of an external etcd cluster, to use instead of the masters' own store.
+        store: The etcd:// URL of an external etcd cluster. Without it, the masters store the data themselves.
         etcd: Whether the masters also serve an etcd-compatible API.
         keep: Whether processes that exit are restarted.
         keeps_volumes: Whether a temporary data directory is left in place if persistent volumes have data.
@@ -160,7 +160,7 @@ class LocalCluster:
             self.data_dir = self._given_dir.absolute()
             self._lock_data_dir()
         count = self._master_count
-        self._block = reserve_for_masters(self.data_dir, count)
+        self._block = reserve_for_masters(self.data_dir, masters=count)
         self.servers = api_addresses(self._block, count, self._wanted_port, exact=self._exact_port)
         self.server = ",".join(self.servers.values())
         if self._balanced and count > 1:
@@ -235,14 +235,14 @@ class LocalCluster:
         return f"{self._block.master_address(int(name.removeprefix('m')))}:{ETCD_PORT}"
 
     async def leader(self, *, but: str = "") -> LocalProcess:
-        """Waits until a master is the leader, and returns it. A leader with the name `but` does not count.
+        """Waits until the masters have elected a leader not named `but`, and returns it.
 
         Raises: OrchestraError after LEADER_SECONDS.
         """
         from orchestra.client import Client, Credentials
 
-        backoff = Backoff(5, 50)
-        # Empty credentials suffice, because a master trusts its own Unix user on its machine.
+        backoff = Backoff(initial_ms=5, limit_ms=50)
+        # A master needs no credentials from a process that runs on the same machine as the same Unix user.
         async with Client(self.server, credentials=Credentials()) as client:
             try:
                 async with asyncio.timeout(LEADER_SECONDS):
@@ -336,7 +336,7 @@ class LocalCluster:
                 return
             if not self._auto_restart or member.restart_ms is None:
                 return
-            # `started` is an event that the next start sets again.
+            # `spawn` sets this asyncio.Event again, so that other tasks can wait for the restart.
             member.started.clear()
             if not await self._restart(member, backoff):
                 return
@@ -393,9 +393,9 @@ class LocalCluster:
     def _processes_of(self, member: LocalProcess) -> list[int]:
         """Returns the ids of a member's process and of its descendants.
 
-        An agent's containers are children of a helper process, its "spawner". Without root, the spawner is
-        not a descendant of the agent, so `spawners` searches /proc for it. The spawner identifies itself by
-        setting its RLIMIT_LOCKS, which Linux ignores, to a value derived from the number in `files.tag`.
+        An agent starts containers through a helper process, its "spawner". When not run as root, the spawner
+        is no descendant of the agent. `spawners` then finds it in /proc by the node's tag, a random number
+        that is stored in the file `files.tag`.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners
@@ -426,10 +426,9 @@ class LocalCluster:
             os.close(self._lock)
             self._lock = -1
         if self._given_dir is None and self.data_dir != Path():
-            # The result is a message for the user if the directory stays, and otherwise "".
-            why = await asyncio.to_thread(remove_temporary, self.data_dir, self._keeps_volumes)
-            if why:
-                self._report(why)
+            kept_notice = await asyncio.to_thread(remove_temporary, self.data_dir, self._keeps_volumes)
+            if kept_notice:
+                self._report(kept_notice)
 
     async def _stop_orphaned_pods(self) -> None:
         """Stops the pods of agents that were killed and not restarted."""

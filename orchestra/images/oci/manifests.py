@@ -1,9 +1,9 @@
 """Parses image manifests and indexes, of the OCI image specification and of Docker's schema 2.
 
 It also chooses the image of an index that a node should run. `orchestra push` can build an image without a
-base image, which runs on top of the node's own files. So besides the platform, that choice can depend on the
-node's Python and C library. A `NodeTarget` is a platform, a Python version and a C library. It is used both
-for what a node has and for what an image needs.
+base image, whose containers use the Python and the C library that are installed on the node. The choice then
+depends on these as well as on the platform. A `NodeTarget` holds a platform, a Python version and a C
+library: either those that a node has, or those that an image needs.
 """
 
 from collections.abc import Mapping
@@ -52,7 +52,8 @@ class Descriptor(NamedTuple):
         """The platform, Python and C library that the image needs; None if it names no platform."""
         if self.platform is None:
             return None
-        # `normalized` gives the canonical spelling, such as arm64 for arm64/v8.
+        # `normalized` gives the canonical spelling, such as arm64 for arm64/v8. `from_labels` reads the
+        # Python version and the C library from the annotations.
         return NodeTarget.from_labels(self.platform.normalized(), self.annotations)
 
 
@@ -95,9 +96,10 @@ class Index(NamedTuple):
         offered = {each.target for each in self.manifests if each.target}
         # Docker's BuildKit lists attestations, which are not images, with the platform unknown/unknown.
         names = sorted({str(each) for each in offered} - {"unknown/unknown"})
-        own = node if node and any(each.python or each.libc for each in offered) else platform
-        message = f"the image is not built for {own}; it has: {', '.join(names):.300}"
-        # This annotation marks an index that was built for the nodes that the cluster had at the time.
+        requested = node if node and any(each.python or each.libc for each in offered) else platform
+        message = f"the image is not built for {requested}; it has: {', '.join(names):.300}"
+        # `orchestra push` sets this annotation if the user named no platforms, so that it built only for the
+        # nodes that existed then. This node may have joined since.
         if self.annotations.get(labels.BUILT_FOR) == labels.NODES:
             message += ". Run `orchestra push` again: it builds for the nodes that the cluster has now"
         raise FormatError(message)
@@ -108,7 +110,7 @@ def parse_manifest(data: bytes, content_type: str = "") -> Manifest | Index:
 
     Raises: FormatError.
     """
-    document = load_object(data, "the manifest", MANIFEST_BYTES_MAX)
+    document = load_object(data, what="the manifest", bytes_max=MANIFEST_BYTES_MAX)
     try:
         return _parse(document, content_type)
     except FormatError as error:

@@ -3,19 +3,21 @@
 This is the REST API's fast path for lists and watches of many similar objects. The result has the same fields
 and values as that of the normal encoder, `served_json`.
 
-Pods share most of their parts. So each field caches the JSON of the encoded values that it has seen, and each
-message type caches its layout: where the fields begin in a message of a given length. One `Struct.unpack`
-then splits a message into its fields, and each field costs one lookup. A cached layout is only a guess, so
-each field checks the tag and length of its bytes. Anything unusual falls back to the normal encoder.
+Most field values are the same in many pods. So each field has a cache from encoded values to their JSON, and
+each message type caches its layout: where the fields begin in a message of a given length. One
+`Struct.unpack` then splits a message into its fields, and each field costs one lookup. Messages of the same
+length may differ in layout, so the tag and length in each slice are checked. Anything unusual falls back to
+the normal encoder.
 
 An object's metadata, spec and status are seldom identical to another's, so caching them does not help. But
 among the pods of a workload they differ only in some strings and times. They are therefore written from a
 template: a prepared JSON text with holes for those values (see `json_templates.py`).
 
-The fields of an `inline` message appear directly in its parent's JSON. An `always_written` field appears even
-if it is unset. The functions `served_*` give the values that Kubernetes' API server would write.
-`compact` serializes a value as JSON without spaces. A `Schema` describes a message type, and a `Field` one of
-its fields. A field's own `schema` is that of its value if that is a message, and otherwise None.
+A `Schema` describes a message type, and a `Field` one of its fields. A field's own `schema` is that of its
+value if that is a message, and otherwise None. The fields of an `inline` message appear directly in its
+parent's JSON. An `always_written` field appears even if it is unset, with the value `served_zero(field)`.
+`served_converter(field)` converts a field's value as the normal encoder does. `compact` serializes a value as
+JSON without spaces.
 """
 
 from collections.abc import Callable
@@ -39,7 +41,7 @@ from orchestra.objects.codec.json_templates import JsonTemplate, make_template
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.pb import meta
 
-# When the caches exceed this size, all of them are cleared. They quickly fill with the common values again.
+# When the caches together exceed this size, all of them are cleared.
 MEMORY_BYTES_MAX = 4 << 20
 # Longer encoded values are not cached.
 VALUE_BYTES_MAX = 8 << 10
@@ -48,8 +50,8 @@ _ENTRY_BYTES = 150
 # Nothing that contains this annotation is cached. It may hold the values of a Secret, even when only the
 # Secret's metadata is sent.
 _LAST_APPLIED = b"kubectl.kubernetes.io/last-applied-configuration"
-# Making a template costs as much as encoding several messages. So the first template for a message length is
-# made after this many messages have fitted none, and each further one when that count has doubled.
+# Making a template costs as much as encoding several messages. A "misfit" is a message that matches no
+# template. For each message length, a template is made at this many misfits, and whenever that count doubles.
 MISFITS_BEFORE_TEMPLATE = 8
 # The most templates that are kept for one message type and length.
 _TEMPLATES_MAX = 8
@@ -75,7 +77,7 @@ def json_of(message_type: type[Message], encoded: bytes) -> bytes:
 
 
 def _custom_json(message_type: Any, encoded: bytes) -> bytes:
-    """Returns the JSON of a custom object.
+    """Returns the JSON of a custom resource. One message type holds the custom resources of all kinds.
 
     Its `content` field is JSON text already: an object with all fields but apiVersion, kind and metadata.
     """
@@ -91,7 +93,7 @@ class _Mismatch(Exception):
 
 
 class _NeedsNormalEncoder(Exception):
-    """A message needs the normal encoder: it is corrupt, has unknown fields, or has a field in two places."""
+    """A message needs the normal encoder: it is corrupt, or a field is unknown or not contiguous."""
 
 
 # What slicing a message by the wrong layout can raise.
@@ -117,8 +119,8 @@ class _CacheBudget:
                 each.clear()
             self._tables = []
             self.size = size + _ENTRY_BYTES
-        # The entry is stored before its cache is added to `_tables`. In the opposite order, another thread
-        # could reset `_tables` in between, and leave a cache with an entry unlisted.
+        # Threads share the caches without a lock. If the cache were added to `_tables` first, another thread
+        # could reset `_tables` before the entry is stored, and this cache would never be cleared again.
         was_empty = not table
         table[key] = value
         if was_empty:
@@ -146,7 +148,8 @@ class _FieldCache(dict[bytes, str]):
         # `plain` means that the field is not a pointer in Go, so Go's `omitempty` leaves out its zero value.
         self._omits_zero = field.plain and not field.always_written
         self._write: Callable[[bytes], str] = self._write_by_decoding
-        # The items of FIELD_WITH_TYPE_META (volumeClaimTemplates) need an apiVersion and a kind.
+        # FIELD_WITH_TYPE_META is a StatefulSet's volumeClaimTemplates. It is left to `_write_by_decoding`,
+        # which adds an apiVersion and a kind to each item, as Kubernetes does.
         if field.schema is not None and not field.is_map and field.name != FIELD_WITH_TYPE_META:
             if field.is_list:
                 self._write = self._write_message_list
@@ -160,8 +163,8 @@ class _FieldCache(dict[bytes, str]):
     def __missing__(self, data: bytes) -> str:
         misses = _cache_budget.misses = _cache_budget.misses + 1
         text = self._write(data)
-        # If `_write` has raised the count of misses, a field inside this value was not cached either, such as
-        # a unique name. The value is then unlikely to recur, and would push common values out of the cache.
+        # `_write` looks up nested fields in their own caches. A miss there, such as for a unique name, means
+        # that this whole value is unlikely to recur. Caching it would only waste memory.
         is_worth_caching = _cache_budget.misses == misses and len(data) <= VALUE_BYTES_MAX
         if is_worth_caching and not (self._is_annotations and _LAST_APPLIED in data):
             _cache_budget.keep(self, data, text, len(data) + len(text))
@@ -245,7 +248,7 @@ class _Writer:
             self.members_by_template if schema.message_type is meta.ObjectMeta else self.members
         )
         # By field number: the field's cache, and the text to write if the field is unset. `schema.direct` has
-        # the message's own protobuf fields, among which an inline message is a single field.
+        # the fields as the .proto file declares them, so it does not expand inline messages.
         self._field_caches = {number: _FieldCache(schema, field) for number, field in schema.direct.items()}
         self._unset = {
             number: text for number, field in schema.direct.items() if (text := _unset_text(field))
@@ -272,7 +275,7 @@ class _Writer:
         """Returns the same text as `members`, from a template if one fits."""
         if (templates := self._templates.get(len(data))) is None:
             templates = _Templates()
-            _cache_budget.keep(self._templates, len(data), templates, 200)
+            _cache_budget.keep(self._templates, len(data), templates, size=200)
         for template in templates:
             if (text := template.fill(data)) is not None:
                 # Count a miss, so that no enclosing field caches its text: this message seldom recurs.

@@ -1,7 +1,7 @@
 """Divides the cluster's pod CIDR into one range for each node (Node.spec.podCIDRs).
 
 This is the address arithmetic for the allocator in `control.agents.nodes.pod_cidrs`. A parameter named
-`cluster` is the cluster's whole pod range for one IP family.
+`cluster` is the cluster's whole pod range for one IP family. `Network` is `IPv4Network | IPv6Network`.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -13,7 +13,7 @@ from orchestra.objects.network.ranges import Network
 def node_prefix(cluster: Network) -> int:
     """Returns the prefix length of one node's range, which is normally /24 (IPv4) or /64 (IPv6).
 
-    It is longer if the cluster's range would otherwise have room for fewer than 8 (IPv4) or 256 (IPv6) nodes.
+    In a small cluster range, node ranges are smaller, so that 8 (IPv4) or 256 (IPv6) of them fit.
     """
     return max(24, cluster.prefixlen + 3) if cluster.version == 4 else max(64, cluster.prefixlen + 8)
 
@@ -21,7 +21,7 @@ def node_prefix(cluster: Network) -> int:
 class TakenRanges:
     """The ranges that are assigned to nodes, sorted so that an overlap check is a binary search.
 
-    It is a multiset: several nodes may have the same range. A range that a user has set may have any size.
+    Users can set a node's podCIDRs themselves, so ranges may have any size, overlap, or occur several times.
     """
 
     def __init__(self, blocks: Iterable[Network] = ()) -> None:
@@ -100,7 +100,8 @@ class TakenRanges:
 def doubled_range(cluster: Network, limits: Iterable[Network]) -> Network | None:
     """Returns the supernet of twice the size of `cluster`, or None if it fits into none of `limits`.
 
-    The allocator calls it when the cluster's range is full. `limits` are the blocks up to which it may grow.
+    Unlike Kubernetes, Orchestra enlarges the cluster's pod range when it is full. `limits` are the CIDRs that
+    it must stay within: with the limit 10.0.0.0/14, 10.0.0.0/16 can become a /15 and then a /14.
     """
     has_room = any(cluster[0] in limit and limit.prefixlen < cluster.prefixlen for limit in limits)
     return cluster.supernet() if has_room else None

@@ -1,20 +1,21 @@
-"""The annotations and rules of PersistentVolumes and PersistentVolumeClaims that masters and agents share.
+"""Annotations and rules of PersistentVolumes and their claims, for the control plane and the node agents.
 
 Orchestra has a built-in provisioner, which stores each volume in a folder on one node. A volume that it has
 created (a *provisioned* volume) is a `local` PersistentVolume with the annotation PROVISIONED_BY. Its node
-affinity names that node, and changes when the volume moves.
+affinity names that node. Unlike Kubernetes, Orchestra can move the data to another node, and then changes the
+affinity.
 
 A provisioned volume has a *home folder*, and its `spec.local.path` is the subfolder `data` of that. The path
 is relative to the node agent's data directory, unless the StorageClass has the parameter `folder`. The rest
 of the home folder, such as snapshots, belongs to the volume too, and is erased with it.
 
-The *holders* of a volume are the nodes that have its data or a copy. The master that runs the controllers
-sends a PersistentVolume object to the agents of its holders, and of the nodes whose pods use it.
+The *holders* of a volume are the nodes that have its data or a copy. The control plane sends a
+PersistentVolume object to the agents of its holders, and of the nodes whose pods use it.
 
 In the submodules, `matching` binds claims to volumes. `copies` describes a volume's snapshots and its replica
 (a periodic copy on another node), and `failover_readiness` says whether that replica is up to date. `backups`
-selects the volumes of a cluster backup. `versions` counts the changes of each PersistentVolume object, so
-that after a restore from a backup the master can tell whether a node has a newer copy of that object.
+selects the volumes of a cluster backup. `versions` keeps a change counter in each PersistentVolume. After the
+cluster is restored from a backup, the counter shows whether a node has saved a newer form of the object.
 """
 
 from collections.abc import Mapping
@@ -23,9 +24,9 @@ from typing import Final
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, storage
 
-# The name of the built-in provisioner, and of one of the two built-in StorageClasses. The volumes of this
-# class have no replica, unlike those of the class "replicated".
+# The name of the built-in provisioner.
 PROVISIONER: Final = "orchestra.dev/local"
+# The built-in StorageClass whose volumes have no replica. The other built-in class is "replicated".
 LOCAL_CLASS: Final = "local"
 # This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
 FOLDER_PARAMETER: Final = "folder"
@@ -37,7 +38,8 @@ DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
 # This annotation of a StorageClass selects how a claim's size is checked against a node's disk, by one of
 # SPACE_RULES. It is not a parameter, because the parameters of the built-in classes cannot be changed.
 SPACE_ANNOTATION: Final = "orchestra.dev/space"
-# A claim must fit into the disk's free space. Afterwards, only the bytes that its volume really uses count.
+# A claim must fit into the disk's free space. Existing volumes count only with the bytes that they really
+# use.
 SPACE_MEASURED: Final = "measured"
 # In addition, the requested sizes of all volumes must fit on the disk: each volume reserves its full size.
 SPACE_RESERVED: Final = "reserved"
@@ -57,13 +59,13 @@ SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 
 # The constants from here to ERASED_ON are annotations of a volume.
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
-# The volume's size, such as "1Gi", which is set once its node reports that it has created the folder. Pods
-# wait for this annotation, and from then on no agent creates the folder again.
+# The volume's size, such as "1Gi". It is set once the volume's node reports that it has created the home
+# folder, and pods wait for it. Once it is set, an agent does not replace a missing folder with an empty one.
 PROVIDED: Final = "orchestra.dev/provided"
 # This is `enforced` if the node's file system limits the volume to that size, and otherwise `none`.
 QUOTA: Final = "orchestra.dev/quota"
 # While this is set, the volume is *on hold*: no pod is scheduled or started with it, but running pods stay.
-# The value gives the reason, such as "it moves to n2".
+# The value gives the reason, for example that the volume is being moved to another node.
 HOLD: Final = "orchestra.dev/hold"
 # The nodes that have a copy of the volume, besides the one in its node affinity, separated by commas. They
 # are sent the PersistentVolume object too, so that they can erase their copies.
@@ -111,7 +113,7 @@ def is_external(storage_class: storage.StorageClass) -> bool:
 def storage_class_name_of(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> str:
     """Returns the name of the StorageClass of a claim or a volume, or "" if it has none.
 
-    The field takes precedence over the annotation, because version 0.4.0 stored the default class in the
+    The field takes precedence over the annotation, because Orchestra 0.4.0 stored the default class in the
     field even if the annotation was present.
     """
     return obj.spec.storageClassName or obj.metadata.annotations.get(CLASS_ANNOTATION, "")
@@ -193,6 +195,7 @@ def claim_name(pod: core.Pod, volume: core.Volume) -> str:
 
 def claim_names(pod: core.Pod) -> list[str]:
     """Returns the names of the claims that a pod uses, without duplicates."""
+    # A slice is faster to iterate than the repeated protobuf field itself.
     found = [name for volume in pod.spec.volumes[:] if (name := claim_name(pod, volume))]
     return list(dict.fromkeys(found)) if found else found
 

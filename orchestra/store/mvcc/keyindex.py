@@ -1,8 +1,8 @@
 """A sorted map for the key-value store's keys, and helpers for etcd's key ranges.
 
-The map is a list of short sorted lists ("leaves"), like a B-tree with two levels. An insertion moves the keys
-of only one leaf, whereas one large dict would stall the event loop whenever it grows. Copies share leaves
-until these change (copy-on-write), so taking a snapshot is fast.
+The map is a list of short sorted lists ("leaves"), like a B-tree with two levels. An insertion is always
+quick, because it shifts the keys of only one leaf. A large dict, in contrast, would stall the event loop each
+time it is resized. Copies share leaves until these change (copy-on-write), so taking a snapshot is fast.
 
 A range is [key, range_end). As in etcd, an empty `range_end` means the single key, and a `range_end` of one
 zero byte means all keys from `key` on.
@@ -83,7 +83,7 @@ class KeyIndex(Generic[V]):
         self._is_shared[leaf] = False
 
     def _position(self, key: bytes) -> tuple[int, int]:
-        """Returns the position of the first key >= `key`: a leaf, and an offset that may be its length."""
+        """Returns the leaf for `key`, and the offset at which `key` is in it or would be inserted."""
         leaf = bisect_right(self._bounds, key) - 1
         return leaf, bisect_left(self._keys[leaf], key)
 
@@ -109,7 +109,7 @@ class KeyIndex(Generic[V]):
         return chain.from_iterable((values[first_leaf][start:], *whole_leaves, values[last_leaf][:end]))
 
     def copy(self) -> "KeyIndex[V]":
-        """Returns a map that later changes of this one do not affect. Any thread may read it."""
+        """Returns a copy. Another thread may read it while this map is being changed."""
         self._is_shared = [True] * len(self._keys)
         copy: KeyIndex[V] = KeyIndex()
         copy._bounds = self._bounds[:]

@@ -1,6 +1,6 @@
 """Measures the disk usage of a directory, like `du`, for ephemeral storage limits and usage statistics.
 
-It blocks, for a long time if there are many files.
+`disk_use` does blocking I/O, which takes long if there are many files.
 """
 
 import os

@@ -1,10 +1,11 @@
 """Adds the REST routes for monitoring: the API metrics.k8s.io, and `nodes/proxy`.
 
-`orchestra.api.rest.assembly` calls it when it assembles a master's REST API.
+`orchestra.api.rest.assembly` calls it when it assembles the API server's routes.
 
-A `RestRoute` takes the API version, the resource, the kind, and `message`, a function that returns the kind's
-protobuf class. A route that transfers no API objects has `message=None`. `is_stream` marks long-running
-requests, which have no deadline. `with_admission` runs a handler only if admission control allows it.
+A `RestRoute` takes the API version, the resource, the kind, and `message`: a function that returns the kind's
+protobuf class, or None if requests and responses are not API objects. `is_stream` marks long-running
+requests, which have no deadline. `allows_path_suffix` permits paths such as `nodes/NAME/proxy/stats/summary`.
+`with_admission` runs a handler only if admission control allows the request.
 """
 
 from orchestra.api.requests.pod_streams import PodStreams

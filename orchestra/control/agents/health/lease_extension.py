@@ -3,14 +3,15 @@
 The leader is the elected control-plane process that runs the controllers. An agent is the daemon on each
 node, like the kubelet. Thousands of agents need tens of seconds to reconnect to a new leader.
 
-Two copies of a StatefulSet's pod, for example, must never run at once. An agent runs such pods only while it
-holds a *lease*, which the leader renews with each heartbeat. If an agent is no longer connected, a leader
-replaces such pods only when the lease has certainly expired, even if an earlier leader granted it.
+Some pods, such as those of a StatefulSet, must never run in two copies at once. An agent runs them only while
+it holds a *lease*. That is no Lease object, but a time-limited permission, which the leader renews at each of
+the agent's heartbeats. If an agent is no longer connected, the leader replaces these pods only when the lease
+has certainly expired, even if an earlier leader granted it.
 
 An *extension* is the time that is added to a lease's normal duration. So that a new leader knows how long to
 wait, the key-value store records the longest extension that any node's lease may have. The value is raised
-before a longer extension is granted, and lowered only when all longer leases have expired. `leases.py` calls
-`grant`.
+before a longer extension is granted, and lowered only when all longer leases have expired. `LeaseRenewer`,
+which renews the leases, gets their extension from `grant`.
 """
 
 from typing import Final
@@ -33,8 +34,9 @@ KEY: Final = b"/orchestra/lease-extension"
 class LeaseExtension:
     """Grants extensions, and tracks the longest one that any unexpired lease may have.
 
-    The stored value and `liveness.lease_extension_ns` are never below that extension. The controllers use the
-    latter to compute when a lost node's lease has expired. `lease_ms` is a lease's normal duration.
+    Two copies of that maximum may be too high, but never too low: the stored value, and
+    `liveness.lease_extension_ns`, from which this process's controllers compute when a lost node's lease has
+    expired. `lease_ms` is a lease's normal duration.
     """
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:
@@ -67,7 +69,7 @@ class LeaseExtension:
     def _record_grant(self, extension_ms: int) -> None:
         """Records that a lease with this extension may begin now."""
         lease_ns = (self._lease_ms + extension_ms) * NS_PER_MS
-        # `safe_after_ns` is the time after which the pods under such a lease have certainly stopped.
+        # `safe_after_ns` adds a margin to the duration, for clock drift and for killing the pods.
         self._expiry_ns[extension_ms] = self._now_ns() + safe_after_ns(lease_ns)
         liveness = self._liveness
         liveness.lease_extension_ns = max(liveness.lease_extension_ns, extension_ms * NS_PER_MS)
@@ -85,7 +87,7 @@ class LeaseExtension:
         return granted_ms
 
     async def _write(self, extension_ms: int) -> None:
-        # A write that reports an error may still be applied, so the store may end up with either value.
+        # A write that reports an error may still be applied, so assume the lower of the old and new values.
         self._stored_ms = min(self._stored_ms, extension_ms)
         # Comparing the revision keeps a delayed write from overwriting a later one.
         unchanged = Compare(KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)

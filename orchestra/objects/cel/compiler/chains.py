@@ -1,9 +1,9 @@
 """Finds where a CEL expression with long chains of operators can be cut into pieces for parsing.
 
 A "chain" is a sequence such as `a + b + c`, `a.f().g()` or `a ? b : c ? d : e`, and each of its operators is
-a "link". The parser of cel-cpp counts each link towards the depth of nesting, and refuses a depth above 32,
-far less than Kubernetes allows. `parser.py` then parses the expression in "pieces", which are complete
-subexpressions, and joins their trees.
+a "link". `parser.py` uses Google's library cel-cpp, which counts each link towards the depth of nesting, and
+refuses a depth above 32, far less than Kubernetes allows. So `parser.py` parses such an expression in
+"pieces", which are complete subexpressions, and joins their trees.
 """
 
 import re
@@ -28,10 +28,11 @@ _TOKEN: Final = re.compile(
     |[<>=!]=|&&|\|\||in|\S""",
     re.VERBOSE | re.DOTALL,
 )
-# A negative number literal. An unsigned literal cannot have a sign.
+# A negative number literal, such as `-1`. It does not match `-1u`, where the minus sign is an operator.
 _NEGATIVE_NUMBER: Final = re.compile(r"-\s*+\.?\d\w*+(?<![uU])")
-# The precedence level of each operator, from the lowest. An operator of level 0 only ends the chains of the
-# higher levels, and is not counted as a link. `_Brackets.branches` tracks chains of `?:` separately.
+# The precedence level of each operator, from the lowest. Links are counted only from level 1 up. An operator
+# of level 0 just ends the current chains: in `a + b && c + d`, the `&&` separates two chains of `+`. Chains
+# of `?:` are tracked separately, in `_Brackets.branches`.
 _LEVELS: Final = {
     operator: level
     for level, operators in enumerate((", ? : && ||", "< <= > >= == != in", "+ -", "* / %", "."))
@@ -46,7 +47,7 @@ class _Brackets:
 
     # For each precedence level: [the start offset of the current chain, its number of links so far].
     chains: dict[int, list[int]] = field(default_factory=dict)
-    # The start offset of each `else` branch in the current chain of `?:`.
+    # The offset after each `:` in the current chain of `?:`, where an "else" branch starts.
     branches: list[int] = field(default_factory=list)
     # Whether a `?` still lacks its `:`. Any other `:` separates a key and a value in a map literal.
     awaits_else: bool = False

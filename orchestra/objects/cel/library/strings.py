@@ -4,10 +4,13 @@ Indexes count characters, not bytes. In the table `OVERLOADS`, `function` declar
 declares `a.name(b)`. Each takes the CEL name, the parameter types, the result type, the implementation and
 optionally a function that computes the cost from the CEL arguments.
 
-An implementation's first argument, `run`, is the state of the evaluation. It limits Kubernetes' "cost", and
-also "work", our own measure that approximates running time. `run.charge_work` spends an estimated amount of
-work, and `run.charge_string` spends the work of creating a string of the given length.
-A "scan cost" is Kubernetes' cost of reading a string once: a tenth of its length, rounded up.
+An implementation's first argument, `run`, is the state of the evaluation. It has two budgets, and aborts the
+evaluation when either is used up. `run.charge_cost` spends "cost", as Kubernetes defines it for CEL.
+`run.charge_work` spends "work", Orchestra's own measure of running time; the amounts here are rough
+estimates. `run.charge_string` spends the work of creating a string of the given length.
+
+`scan_cost_of(length)` is Kubernetes' cost of reading a string once: a tenth of its length, rounded up.
+`first_argument_scan_cost` applies that to a call's first argument, which is `a` in `a.name(b)`.
 """
 
 from collections.abc import Sequence
@@ -22,7 +25,7 @@ from orchestra.objects.cel.library.overloads import function, method
 from orchestra.objects.cel.types import BOOL, INT, STRING, list_of
 from orchestra.objects.cel.values import format_for_error, utf8
 
-# Unicode's White_Space characters. Python's `strip()` without an argument would remove four more.
+# Unicode's White_Space characters. Python's `strip()` without an argument would also remove \x1c to \x1f.
 _SPACES: Final = (
     "\t\n\v\f\r \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
     "\u2028\u2029\u202f\u205f\u3000"
@@ -61,7 +64,7 @@ def _index_of(run: EvalRun, text: str, part: str, start: int = 0) -> int:
 def _last_index_of(run: EvalRun, text: str, part: str, start: int | None = None) -> int:
     if not part:
         return len(text) if start is None else start
-    # Python's backward search takes quadratic time in the worst case.
+    # In the worst case, `rfind` compares len(text) * len(part) characters. 512 of them are one unit of work.
     run.charge_work(len(text) * len(part) >> 9)
     if start is None:
         return text.rfind(part)
@@ -89,7 +92,7 @@ def _join(run: EvalRun, items: Sequence[Any], separator: str = "") -> str:
         if type(item) is not str:
             raise EvalError(f"join: invalid input: {format_for_error(item)}")
     length = sum(map(len, items)) + len(separator) * max(len(items) - 1, 0)
-    # Subtract the cost of 1 that the evaluator charges for every function call.
+    # The evaluator charges 1 for the call itself, so this makes the total `scan_cost_of(2 * length)`.
     run.charge_cost(scan_cost_of(2 * length) - 1)
     return separator.join(items)
 
@@ -184,7 +187,7 @@ OVERLOADS: Final = (
         "find",
         _TWO_STRINGS,
         STRING,
-        lambda run, text, source: "".join(_find_all(run, text, source, 1)),
+        lambda run, text, source: "".join(_find_all(run, text, source, limit=1)),
         _search_cost,
     ),
 )

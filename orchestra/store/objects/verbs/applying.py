@@ -4,18 +4,20 @@
 but runs in the API server; Orchestra's gRPC API calls it. `server_apply` is Kubernetes' server-side apply,
 whose merge rules are in `orchestra.objects.ownership`. Both create the object if it does not exist.
 
-A `Resource` is a kind in one API version, such as Deployment in apps/v1. Variables named `form` or `view`
-hold a Resource; `write_options.view` is the one that the request addresses. A `WriteScope` has what is needed
-to record managed fields: the field manager, the Resource, the subresource and the time. "Packed" managed
-fields are in the store's compressed encoding.
+A `Resource` is a kind in one API version, such as Deployment in apps/v1. `write_options.view` is the Resource
+that the request addresses. A `WriteScope` has what is needed to record managed fields: the field manager, the
+Resource (as `form`), the subresource and the time. "Packed" managed fields are in the store's compressed
+encoding. A custom kind is one that a CustomResourceDefinition (CRD) defines.
 
 The base class `Writer` provides these helpers:
 
-- `_run_pure` runs a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size.
-- `_with_custom_version` sets `write_options.view` for a custom kind (one of a CustomResourceDefinition).
-- `_custom.writer` prepares the writes of custom kinds, and `_managers` records managed fields.
-- `_retrier` builds and commits a write, and repeats both after a conflict. `_rewrite` updates an object in
-  that way with the result of a function.
+- `_run_pure` runs a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size in
+  bytes.
+- `_with_custom_version` points `write_options.view` at a version of a custom kind's current CRD.
+- `_custom.writer` builds the CreateWrite or UpdateWrite for a custom kind.
+- `_managers` records managed fields. Its `form_in_version` returns a kind's Resource for an apiVersion.
+- `_retrier` builds and commits a write, and repeats both after a conflict.
+- `_rewrite` reads an object, passes it to a function and stores the result. It also retries after a conflict.
 """
 
 from contextlib import suppress
@@ -82,7 +84,7 @@ class ApplyingWriter(Writer):
                 new.metadata.resourceVersion = obj.metadata.resourceVersion
             return new
 
-        # The loop repeats if the object was missing at the update, but existed at the create.
+        # Try again, a few times, if another client creates the object between the update and the create.
         for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
                 new = await self._rewrite(
@@ -97,6 +99,7 @@ class ApplyingWriter(Writer):
                 )
             except NotFound:
                 with suppress(AlreadyExists):
+                    # `first_applied` returns a copy of `obj` with the last-applied annotation.
                     first = await self._run_pure(
                         kind, write_options, size, partial(patching.first_applied, obj, manifest)
                     )
@@ -149,7 +152,7 @@ class ApplyingWriter(Writer):
             if not kind.is_built_in:
                 # Called only for its check: it raises if the body is too large.
                 json_size(body, PATCH_BYTES_MAX)
-            # SCALE is the form of the subresource "scale": the kind Scale.
+            # SCALE describes the kind Scale. The result is the body without its apiVersion and kind.
             return validate_configuration(SCALE if subresource == "scale" else scope.form, body)
 
         config = await self._run_pure(kind, write_options, size, parse_manifest)
@@ -226,8 +229,8 @@ def _merge_manifest(
         # workload has the annotation ASLEEP, with the replicas that it gets back when traffic arrives for it.
         # `waking_replicas` returns that number, or 0 for any other workload.
         if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
-            # The manifest now asks for zero replicas explicitly, so traffic must not start the workload
-            # again. STAYS_DOWN is a marker: a later step of this update sees it, and removes the annotation.
+            # The manifest asks for zero replicas explicitly, so traffic must not start the workload again.
+            # STAYS_DOWN is never stored: it tells `update_sleep_state` to remove the annotation.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, packed_managed_fields
     # Only an apply of a whole object can create one.
@@ -235,6 +238,7 @@ def _merge_manifest(
     scale, packed_managed_fields = recording.apply_to_scale(
         scope, old, scaling.scale_of(old, view), config, force=force
     )
+    # `current_replicas` is an optional precondition, like `kubectl scale --current-replicas`.
     new = scaling.with_scale(old, scale, current_replicas=None, version=view)
     new.metadata.name = scale.metadata.name
     new.metadata.namespace = scale.metadata.namespace

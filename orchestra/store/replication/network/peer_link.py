@@ -1,12 +1,12 @@
-"""The outgoing connection from a member of the store's Raft group to one peer.
+"""The outgoing connection from one Raft member to another, in Orchestra's replacement for etcd.
 
-It is a gRPC stream of the method Talk that reconnects by itself, and a bounded queue of messages.
-`grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. Each member is a
-master, one of the cluster's control plane servers. An "incarnation" is a random id for one run of a member's
-process, by which the transport detects two processes that have the same member id.
+A link is a bounded queue of messages and a stream of the gRPC method `Peers.Talk`, which it reopens when it
+breaks. `grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. Each member
+is a master, one of the cluster's control plane servers. An "incarnation" is a random id for one run of a
+member's process, by which the transport detects two processes that have the same member id.
 
-A `TlsFor` returns the TLS settings for an address, or None for plain text. Its result can change while the
-link runs, for example once this master has got its certificate. The transport then calls `tls_changed`.
+A `TlsFor` returns the TLS settings for an address, or None for plain text. A master may start without a
+certificate and get one later, so a link may have to switch to TLS. The transport then calls `tls_changed`.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from orchestra.store.replication.network.messages import PeerMessage, Propose
 log = get_logger("peers")
 
 TALK: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Talk"
-# The keys of the gRPC metadata. The first three have the cluster id and the member ids of caller and peer.
+# The keys of the gRPC metadata, beginning with the cluster's id, the caller's member id and the receiver's.
 CLUSTER_KEY: Final = "orchestra-cluster"
 FROM_KEY: Final = "orchestra-from"
 TO_KEY: Final = "orchestra-to"
@@ -166,10 +166,10 @@ class PeerLink:
         self._wake_sender.set()
 
     def report_on_time(self, term: int) -> None:
-        """Tells the BusyNotifier that the event loop is running without delay.
+        """Tells the BusyNotifier that the event loop is not stalled, so the notifier need not send anything.
 
         `term` is the current Raft term if either this member or the peer is the leader. Otherwise it is 0,
-        and the notifier sends nothing, because two followers exchange no heartbeats.
+        which keeps the notifier silent even during a stall, because two followers exchange no heartbeats.
         """
         if self._busy_notifier is None and term:
             self._busy_notifier = BusyNotifier(lambda: self._endpoint if self._open else None, self._metadata)
@@ -235,8 +235,8 @@ class PeerLink:
                 if tls is None:
                     tls = self._tls(address)
                     if tls is not None:
-                        # The old stream is closed only after the new one has replaced it at the peer, so that
-                        # the peer does not conclude that this member is down.
+                        # Open the TLS stream first, or the peer would think that this member is down.
+                        # `pop_all` takes over the old channel, and closes it at the end of this block.
                         async with channels.pop_all():
                             call = await self._dial(address, tls, channels)
                 batch = self._take_batch()
@@ -266,8 +266,8 @@ class PeerLink:
         async with asyncio.timeout(OPEN_SECONDS):
             metadata = {str(key): str(value) for key, value in await call.initial_metadata()}
             if ACCEPTED_KEY not in metadata:
+                # If a master has refused the stream, this raises a CallError with its reason.
                 await call
-                # Awaiting the call has raised the peer's reason if it refused the stream.
                 raise EOFError("the server at this address is not a master")
         self.incarnation = metadata.get(INCARNATION_KEY, "")
         self._endpoint = address, tls

@@ -1,13 +1,13 @@
 """Compiles the action of a routing rule, such as forwarding or redirecting, into a HAProxy backend.
 
-Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`), and a front is a port on which
-they are served. `hosts.py` calls this module, which does no I/O. A backend's key is a digest of its content,
-so all rules with the same action share one backend. "Map entries" are the lines of HAProxy's routes.map,
-which lead from a request to a backend's key. HAProxy stores the result of that look-up in the variable
-txn.to.
+Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`). A `Front` describes a port on
+which HAProxy serves them. `hosts.py` calls this module, which does no I/O. A backend's key is a digest of its
+content, so all rules with the same action share one backend. "Map entries" are the lines of HAProxy's
+routes.map, which lead from a request to a backend's key. HAProxy stores the result of that look-up in the
+variable txn.to.
 
-For scale to zero, the node agent holds requests while a Service has no pods, and later releases them back to
-HAProxy (see `request_holder.py` in the package above).
+Orchestra can scale an idle workload to zero pods. The node agent then holds the requests for its Service
+until a pod is ready, and releases them back to HAProxy (see `request_holder.py` in the package above).
 """
 
 import base64
@@ -42,9 +42,10 @@ ERRORS: Final = {
     503: (14, "the backend has no ready endpoint that accepts a connection"),
     504: (4, "the backend has not answered in time"),
 }
+# The statuses in ERRORS for which a gRPC rule's backend sends a gRPC status instead of an HTTP error page.
 GRPC_ERRORS: Final = (502, 503, 504)
-# HAProxy passes the requests that are to be held to a `backup` server, which is a Unix socket of the agent.
-# This is the name of that server, and of the folder with those sockets.
+# The name of the `backup` server entry through which a backend passes requests to the agent to be held. The
+# entry points to a Unix socket of the agent, in a folder that also has this name.
 HELD = "held"
 # The name of the frontend, and of its socket, to which the agent hands released requests.
 RELEASED = "released"
@@ -67,7 +68,7 @@ class BackendSpec(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The name by which map entries refer to it. The prefix "b" marks the entry's value as a backend."""
+        """The name by which map entries refer to it: "b" (for backend) and a digest."""
         return "b" + digest(*self)
 
 
@@ -91,6 +92,7 @@ def forwarding_backend(rule: routes.Rule, backend: routes.Backend) -> BackendSpe
     lines += paths.path_rewrite_rules(
         backend_filters.path if backend_filters.path.WhichOneof("change") else rule_filters.path, rule.path
     )
+    # 0 means the default timeout, and -1 no limit.
     if rule.timeout_ms:
         is_limited = 0 < rule.timeout_ms < LONGEST_TIMEOUT_MS
         lines.append(f"timeout server {rule.timeout_ms if is_limited else LONGEST_TIMEOUT_MS}")
@@ -134,9 +136,9 @@ def redirect_backend(rule: routes.Rule, front: routes.Front) -> BackendSpec:
     host = (
         _checked_host(redirect.host) if redirect.host else escape_word("%[req.fhdr(host),regsub(:[0-9]*$,)]")
     )
-    # The ports for the Location header, each with its HAProxy condition. `moved_ports` is {80: 8080, 443:
-    # 8443} on a node that has to listen on 8080 and 8443 instead of 80 and 443. A client that came to 8080 is
-    # then redirected to 8443, and any other client to 443.
+    # The ports for the Location header, each with its HAProxy condition. `moved_ports` maps a configured port
+    # to the port on which this node really listens, where they differ. With {80: 8080, 443: 8443}, an HTTPS
+    # redirect sends a client that came to 8080 on to 8443, and any other client to 443.
     ports = [(port, "")]
     if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
         ports.insert(
@@ -159,10 +161,10 @@ def if_host_has_port(port: int) -> str:
 
 
 def fixed_response_backend(rule: routes.Rule) -> tuple[BackendSpec, str]:
-    """Returns the backend that sends a rule's fixed response (`answer`), and a suffix for its key in the map.
+    """Returns the backend that sends a rule's fixed response (`answer`), and a suffix for the map entry.
 
-    The suffix is ":" and the response's text in base64, so that a new text needs no new backend. It is "" if
-    the backend itself has the text. Raises: UnservableRule.
+    The entry's value is the backend's key plus the suffix: ":" and the response's text in base64. A new text
+    thus needs no new backend. The suffix is "" if the backend itself has the text. Raises: UnservableRule.
     """
     status = rule.answer.status or 200
     if not 200 <= status <= 599:
@@ -205,6 +207,7 @@ def _header_changes(directive: str, *all_changes: routes.HeaderChanges) -> list[
             for header in headers:
                 escaped_name = _changeable_header(header.name)
                 lines.append(f"{directive} {verb}-header {escaped_name} {header_value(header.value)}")
+                # The size is an estimate, with 8 bytes of overhead for each header.
                 added += header.ByteSize() + 8
         lines += (f"{directive} del-header {_changeable_header(name)}" for name in changes.remove)
     if added > ADDED_BYTES_MAX:
@@ -228,7 +231,10 @@ MIN_SPARE_BACKENDS: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True)
 
 
 def permanent_backends(fronts: Iterable[routes.Front]) -> list[BackendSpec]:
-    """Returns the backends that always exist, so that a first redirect or ACME response needs no reload."""
+    """Returns the backends that exist even while no rule uses them, so that adding one needs no reload.
+
+    They send 404, 500, redirects to HTTPS, and fixed texts such as the response to an ACME challenge.
+    """
     to_https = [
         routes.Rule(redirect=routes.Redirect(status=each, scheme="https")) for each in (301, 302, 308)
     ]
