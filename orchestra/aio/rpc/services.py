@@ -1,7 +1,7 @@
 """Builds a gRPC service's server methods and its client stub from its protobuf descriptor.
 
 This replaces the code that grpcio-tools would generate, which imports grpcio. `Channel`, `Call` and `Context`
-are Orchestra's own interfaces for a client's connection, a client's view of a call, and a handler's view.
+are Orchestra's counterparts of `Channel`, `Call` and `ServicerContext` in `grpc.aio`.
 """
 
 from collections.abc import Awaitable, Callable
@@ -40,16 +40,15 @@ def method_of(
 ) -> Method:
     """Returns the `Method` that a server needs to serve this descriptor with this handler.
 
-    It has the path, the handler, the request's decoder (None to pass on bytes), the response's encoder, and
-    whether each direction is a stream.
+    With `takes_encoded`, the handler receives its requests as `bytes`.
     """
     return Method(
         path_of(method),
         handler,
-        None if takes_encoded else GetMessageClass(method.input_type).FromString,
-        GetMessageClass(method.output_type).SerializeToString,
-        method.client_streaming,
-        method.server_streaming,
+        decode=None if takes_encoded else GetMessageClass(method.input_type).FromString,
+        encode=GetMessageClass(method.output_type).SerializeToString,
+        streams_requests=method.client_streaming,
+        streams_responses=method.server_streaming,
     )
 
 
@@ -103,7 +102,7 @@ def channel_of(caller: Any) -> Channel:
 def stub(channel: Channel, service: ServiceDescriptor, metadata: Callable[[], Metadata] | None = None) -> Any:
     """Returns a client stub for a service. Use it as `await stub(channel, service).Get(request, timeout=1)`.
 
-    Annotate the variable with the generated type, such as ObjectsAsyncStub, which exists only for type
-    checkers. `metadata` is called for each call, and returns additional metadata to send with it.
+    For type checking, annotate the result with the class `<Service>AsyncStub` from the service's generated
+    .pyi file. `metadata` is called for each call, and returns additional gRPC metadata to send with it.
     """
     return _Stub(channel, service, metadata)

@@ -1,7 +1,7 @@
 """The queue that etcd's Lock and Election services (`lock.py`, `election.py`) are built on.
 
-Each contender creates a key under a common prefix, attached to its lease. The contender whose key was created
-first holds the lock or leads. Each of the others waits for the deletion of the key that precedes its own.
+Each contender creates a key under a common prefix, attached to an etcd lease. The contender whose key was
+created first holds the lock or leads. Each other one waits for the deletion of the key that precedes its own.
 
 `Store` is a key-value store with etcd's operations, and the types of its requests and results follow etcd's
 API. It raises CommandRefused for a request that it rejects without any effect.
@@ -52,7 +52,10 @@ def as_unknown_errors() -> Iterator[None]:
 
 
 async def ensure_lease(store: Store, lease: int, rng: RandomBits) -> int:
-    """Returns `lease`, or grants a new lease if that is 0. Raises: StoreUnavailable, NoSpace."""
+    """Returns the lease id `lease`, or if that is 0 grants a lease with a random id from `rng`.
+
+    Raises: StoreUnavailable; NoSpace if the store is full.
+    """
     return lease or await store.lease_grant(DEFAULT_LEASE_SECONDS, new_lease_id(rng))
 
 

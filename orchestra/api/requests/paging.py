@@ -1,7 +1,8 @@
 """Paging of gRPC responses, so that each fits into the 4 MiB that gRPC libraries accept by default.
 
-The method Objects.List, which lists API objects such as pods, always pages. The other methods that return
-lists page only if the request has a `limit`, because clients of earlier releases expect the whole list.
+This is for Orchestra's own gRPC API. Its method for listing API objects, such as pods, always pages. Its
+other methods that return lists page only if the request has a `limit`, because older clients expect the whole
+list.
 """
 
 import zlib
@@ -13,7 +14,7 @@ from google.protobuf.message import Message
 from orchestra.aio.rpc.limits import GRPC_DEFAULT_RESPONSE_BYTES_MAX
 from orchestra.base.errors import BadRequest, Expired
 
-# The total size of a page's items. The remainder is for the continue token and the page's other fields.
+# The total size of a page's items. 4096 bytes are left for the continue token and the page's other fields.
 PAGE_BYTES_MAX: Final = GRPC_DEFAULT_RESPONSE_BYTES_MAX - 4096
 # The most that protobuf adds to an item of a page: tags and lengths.
 ITEM_OVERHEAD_BYTES: Final = 16

@@ -3,8 +3,8 @@
 It also lists and removes that registry's images, for `orchestra image` with --masters. A reference to such an
 image does not begin with a registry's host name: it is just REPOSITORY:TAG or REPOSITORY@DIGEST.
 
-A `Session` is one run of a command, and its `gather` awaits several requests and returns their results. A
-FormatError means that a digest or an image manifest breaks the OCI specification.
+A `Session` holds the settings and credentials of the running CLI command. Its `gather` is like
+`asyncio.gather`. A FormatError means that a digest or an image manifest breaks the OCI specification.
 """
 
 from collections.abc import Sequence
@@ -30,10 +30,10 @@ class Tag(NamedTuple):
 
 
 def masters_registry(session: Session, up_server: str = "") -> RegistryClient:
-    """Returns the masters' registry, reached with the command's server and credentials.
+    """Returns a client for the masters' registry, with the session's server addresses and credentials.
 
-    `orchestra up`, which runs a cluster on the user's own machine, passes the comma-separated addresses of
-    that cluster's masters as `up_server`. They replace the command's server, and need no credentials.
+    If `up_server` is set, the client uses those comma-separated addresses instead, without credentials. The
+    command `orchestra up`, which starts a local development cluster, passes that cluster's masters there.
     """
     credentials = Credentials() if up_server else session.credentials
     # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.
@@ -42,7 +42,8 @@ def masters_registry(session: Session, up_server: str = "") -> RegistryClient:
         for each in (up_server or session.settings.server).split(",")
         if each.strip()
     ]
-    # `metadata` returns the request headers for the user's token and for impersonation.
+    # `tls` returns the TLS settings for an address, and `metadata` the headers for the token and
+    # impersonation.
     return RegistryClient(
         [master_endpoint(each, credentials.tls(each), credentials.metadata()) for each in addresses]
     )

@@ -26,7 +26,7 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
 
 
 def download(url: str, bytes_max: int) -> bytes:
-    """Returns the first `bytes_max` bytes at a URL, through the environment's proxy. Raises: UsageError."""
+    """Returns the first `bytes_max` bytes at a URL. Honors HTTPS_PROXY and the like. Raises: UsageError."""
     data = bytearray()
     deadline = time.monotonic() + _TOTAL_TIMEOUT_SECONDS
     try:
@@ -38,8 +38,8 @@ def download(url: str, bytes_max: int) -> bytes:
                 if time.monotonic() > deadline:
                     raise URLError(f"the download takes more than {_TOTAL_TIMEOUT_SECONDS} s")
                 data += piece
-            # `length` is the part of the Content-Length that has not arrived. A truncated manifest may still
-            # be valid YAML.
+            # `length` is the part of the Content-Length that has not arrived. Check it here, because the YAML
+            # parser may not notice that a manifest is truncated.
             if response.length and len(data) < bytes_max:
                 raise URLError("the server has ended its answer early")
     except HTTPError as error:

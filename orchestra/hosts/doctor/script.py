@@ -5,7 +5,8 @@ installer for remote hosts, runs it on each host over SSH. `facts.py` parses the
 fact. The script needs neither Python nor root, changes nothing, and omits the facts that it cannot read.
 
 The fact `elf` is the start of the ELF header of /bin/sh, which shows the architecture of the user space. The
-fact `written` is the modification time of /etc/passwd. A clock that shows an earlier time is behind.
+fact `written` is the modification time of /etc/passwd. That time is in the past, so if the fact `clock` is
+earlier than it, the machine's clock is wrong.
 
 The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The others are the
 folders whose file systems are to be measured.

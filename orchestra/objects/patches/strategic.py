@@ -1,9 +1,9 @@
 """Strategic merge patch, which merges lists item by item where a field has a merge key.
 
 It serves PATCH requests and `orchestra apply`. The results are the same as kube-apiserver's, including the
-order of list items. As there, directives are not carried out inside the value of a field that the target
-lacks: an object with a `$patch` is discarded whole, and other directives stay in the result as unknown
-fields.
+order of list items. As there, if the patch sets a field that the target lacks, the directives in the new
+value are not executed. An object in it that has the key `$patch` is dropped, and other directives, such as
+`$retainKeys`, stay in the result as if they were fields.
 
 A `Schema` describes a message type, and has a `Field` for each of its fields. A field's merge rules are
 `merge_key` (the key that identifies the items of a list), `merge_set` (a list of scalars is merged as a set)
@@ -30,8 +30,8 @@ PATCH: Final = "$patch"
 RETAIN_KEYS: Final = "$retainKeys"
 SET_ORDER: Final = "$setElementOrder/"
 DELETE_FROM: Final = "$deleteFromPrimitiveList/"
-# How often one list in a patch may repeat an item with the same value of the merge key. Only items that
-# contain an object or a list count.
+# The most items with the same value of the merge key that one list in a patch may have. Items that contain
+# only scalars are not counted, because they are cheap to merge.
 REPEATS_MAX: Final = 10
 
 # Returns what identifies an item of a list.
@@ -91,8 +91,8 @@ def _retain_keys(target: dict[str, Any], patch: dict[str, Any], path: str) -> No
 def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: Any, path: str) -> None:
     current = target.get(key)
     if current is None and field is not None and field.schema and field.plain and field.always_written:
-        # The field is a struct in Go and not a pointer (`plain`), and Kubernetes' JSON has it even when it
-        # is empty (`always_written`). So kube-apiserver would merge into an empty object here.
+        # In Kubernetes' Go types, this field is a struct and not a pointer (`plain`), and is serialized as {}
+        # when it is unset (`always_written`). So kube-apiserver would merge into an empty object here.
         current = {}
     if isinstance(value, dict) and isinstance(current, dict):
         if field is not None and field.replace:
@@ -111,9 +111,10 @@ def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: A
 def _merge_list(
     field: Field | None, current: list[Any], patch: list[Any], path: str
 ) -> tuple[list[Any], list[Any]]:
-    """Returns the merged list in its final order, and the list to pass to `_in_order` as `original`.
+    """Returns the merged list, and the target's list as Kubernetes sees it after the merge.
 
-    The second result matters only if the patch has a `$setElementOrder` for this list.
+    If the patch has a `$setElementOrder` for this list, the second result decides the positions of the items
+    that the directive does not name. Otherwise it is unused.
     """
     if field is None or not (field.merge_key or field.merge_set):
         return patch, current
@@ -143,8 +144,8 @@ def _merge_items(
         else:
             base = merged[at] if isinstance(merged[at], dict) else {}
             merged[at] = _merge_object(field.schema, base, item, f"{path}[{at}]")
-    # The second result copies a quirk of Kubernetes, which deletes and appends in the original list's own
-    # array. If a patch deletes B from [A, B] and adds C, its $setElementOrder sees [A, C] as the original.
+    # Kubernetes deletes and appends items in place, and so overwrites the target's list. If a patch deletes B
+    # from [A, B] and adds C, that list becomes [A, C]. The second result reproduces this.
     return _in_order(merged, changes, kept, identify), merged[: len(current)]
 
 
@@ -225,7 +226,7 @@ def _check_order(identify: _Identify, changes: list[Any], order: list[Any], orde
         is_marker = _has_patch_directive(item)
         while not is_marker and at < len(order) and identify(order[at]) != identify(item):
             at += 1
-        # Kubernetes also refuses a `$patch: replace` that follows the last item of the order.
+        # As in Kubernetes, this also refuses a `$patch: replace` item once all of `order` has been matched.
         if at == len(order):
             raise BadRequest(f"{order_path}: the list in the patch has other items or another order")
         if not is_marker:
@@ -249,9 +250,10 @@ def _check_scalars(current: list[Any], patch: list[Any], path: str) -> None:
 
 
 def _in_order(items: list[Any], order: list[Any], original: list[Any], identify: _Identify) -> list[Any]:
-    """Sorts the items that `order` names by their position there. The others keep their places among them.
+    """Sorts the items that `order` names by their position there, and inserts the others among them.
 
-    An item that `order` does not name precedes the next named one only if it did so in the original list.
+    Each other item goes before the first remaining named item that came after it in `original`, or else at
+    the end. For example, with the original [A, X, B] and the order [B, A], the result is [X, B, A].
     """
     wanted = _positions(map(identify, order))
     before = _positions(map(identify, original))
@@ -300,7 +302,7 @@ def _as_new_value(value: Any) -> Any:
 
 
 def plain_copy(value: Any) -> Any:
-    """Copies a value without nulls and directives, so that a patch can contain it as plain data."""
+    """Copies a value without nulls and directives, which would act as instructions if put into a patch."""
     if isinstance(value, dict):
         if value.get(PATCH) == "delete":
             return {}

@@ -17,7 +17,7 @@ from typing import Any, Final
 from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.objects.schemas.values import hashable_key
 
-# Stands for a missing old value: the value is new, or is a list item without a key to find its old value by.
+# Stands for a missing old value: the value is new, or is an item of a list whose type is not `map`.
 ABSENT: Final[Any] = object()
 
 
@@ -51,7 +51,10 @@ class ChangeDetector:
         self._results: dict[tuple[int, int], bool] = {}
 
     def is_unchanged(self, node: SchemaNode, value: Any, old: Any) -> bool:
-        """Whether a value equals its old value. As in Kubernetes, an unknown field counts as a change."""
+        """Whether a value equals its old value.
+
+        As in Kubernetes, an object counts as changed if it has a field that its schema does not describe.
+        """
         value_type = type(value)
         if value_type is not dict and value_type is not list:
             return bool(hashable_key(value) == hashable_key(old))

@@ -10,8 +10,8 @@ A "fault" is an error that is not formatted yet. It has a link, a Kubernetes cau
 (FieldValueInvalid), the value to show, and a text, in which PATH is a placeholder for the formatted path. As
 in Kubernetes, the faults of a value that an update leaves unchanged are dropped ("ratcheting").
 
-The CPU time of one validation is limited. `_spend` counts it in "steps" of about a microsecond, and raises an
-exception at the limit. The small numbers in those calls approximate the time of each operation.
+The CPU time of one validation is limited. `_spend(n)` charges n "steps" of about a microsecond each, and
+raises an exception at the limit. The constants in its arguments are rough estimates of each operation's time.
 """
 
 from typing import Any, Final
@@ -77,9 +77,9 @@ class Validator:
 
     def __init__(self, budget: ValidationBudget, comparison: ChangeDetector) -> None:
         self.faults: list[SchemaFault] = []
-        # Two kinds of errors are kept apart, because `check` must not drop them for unchanged values:
+        # Two kinds of errors are not in `faults`, so that `check` does not drop them for unchanged values:
         # duplicate items in lists of the types set and map, and errors in the apiVersion, kind or metadata of
-        # embedded resources. (The caller ignores `duplicates` if the old object already had duplicate items.)
+        # embedded resources (x-kubernetes-embedded-resource).
         self.duplicates: list[SchemaFault] = []
         self.embedded_errors: list[Violation] = []
         self._comparison = comparison
@@ -131,8 +131,9 @@ class Validator:
         is_whole = kind is float and value.is_integer() and abs(value) <= EXACT_FLOAT_MAX
         if (value is None and node.nullable) or (is_whole and int in node.python_types):
             return
-        if value is not None and kind not in (str, list) and format_check(node.constraints.format):
-            # If the schema has a known format, Kubernetes' message names that, and the Go type of the value.
+        has_known_format = format_check(node.constraints.format) is not None
+        if value is not None and kind not in (str, list) and has_known_format:
+            # Here Kubernetes' message names the format as the expected type, and the Go type of the value.
             self._add(
                 wrong_type_fault(
                     link, node.constraints.format, {int: "int64", float: "float64"}.get(kind, "")
@@ -146,7 +147,8 @@ class Validator:
         properties = node.properties
         map_values = node.map_values
         self._spend(len(value))
-        # Only `additionalProperties: false` gives False. Without that keyword, the attribute is None.
+        # The schema has `additionalProperties: false`. It then cannot have `properties`, so no key is
+        # allowed.
         if node.allows_additional is False:
             for key in value:
                 self._add(
@@ -173,7 +175,7 @@ class Validator:
                 self._spend(1)
                 self._add(SchemaFault((link, key), REQUIRED))
         if node.is_embedded_resource and link is not None and len(self.embedded_errors) < FAULTS_MAX:
-            # `weight` is about the number of JSON values in the metadata.
+            # `weight` measures the size of the metadata, roughly as its number of JSON values.
             self._spend(20 + 4 * weight(value.get("metadata")))
             for violation in embedded_violations(value)[:FAULTS_MAX]:
                 self.embedded_errors.append(
@@ -242,7 +244,8 @@ class Validator:
         if constraints.enum:
             key = hashable_key(value)
             if type(key) is tuple:
-                # For an object, a list or a boolean, `hashable_key` returns a tuple with the whole JSON text.
+                # The value is an object, a list or a boolean, and `key[0]` is its JSON text. Charge by
+                # length.
                 self._spend(len(key[0]) // 16)
             if key not in constraints.enum_keys:
                 self._add(SchemaFault(link, NOT_SUPPORTED, value, constraints.enum))
@@ -294,8 +297,8 @@ class Validator:
     ) -> tuple[int, list[SchemaFault]]:
         """Checks a value against alternative schemas, and stops once `enough` of them match.
 
-        Returns the number that match, and the faults from the failing schema that describes most of the
-        value.
+        Returns the number that match, and the faults of the failing schema that comes closest, which is the
+        one with the highest `_count_covered`.
         """
         passed = 0
         closest_faults = []
@@ -338,7 +341,10 @@ class Validator:
 
 
 class _DottedMapKey(str):
-    """Marks a map's key in a path. Most of Kubernetes' errors print it as `.key`, but some as `[key]`."""
+    """A key under `additionalProperties`, as a step of a path.
+
+    It is printed as `.key`. Kubernetes prints `[key]` in some errors, which use `_with_bracketed_keys`.
+    """
 
     __slots__ = ()
 

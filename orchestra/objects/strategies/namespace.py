@@ -3,9 +3,9 @@
 A Namespace is a scope for object names. Deleting it deletes all objects in it. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.lenient` is for rules that Orchestra 0.4.0 did not enforce. Breaking one fails a write through the
-Kubernetes REST API. Orchestra's own gRPC API only warns, so that existing manifests keep working.
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+Orchestra serves both the Kubernetes REST API and a gRPC API of its own. An error that is reported through
+`errors.lenient` fails a REST write, but is only a warning over gRPC, where earlier releases accepted the
+value. `errors.with_kubernetes_reason` gives an error the reason that kube-apiserver would report for it.
 """
 
 import re
@@ -44,8 +44,10 @@ _PHASES = ("Active", "Terminating")
 class Finalize(Subresource[core.Namespace]):
     """The subresource `finalize`, which updates spec.finalizers."""
 
-    # A write through the REST API also updates the labels, annotations, finalizers and ownerReferences.
+    # As in Kubernetes, a REST write of this subresource also updates the labels, annotations, finalizers and
+    # ownerReferences in `metadata`.
     writable_metadata = CLIENT_METADATA_FIELDS
+    # It does not increment metadata.generation.
     changes_generation = False
 
     def copy(self, target: core.Namespace, source: core.Namespace) -> None:
@@ -85,8 +87,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
 
     def prepare_update(self, new: core.Namespace, old: core.Namespace, now_ns: int) -> None:
         new.metadata.labels[NAME_LABEL] = new.metadata.name
-        # Keep the stored spec: this copies it from `old` into `new`.
-        copy_field("spec", new, old)
+        copy_field("spec", target=new, source=old)
 
     def prepare_status_update(self, new: core.Namespace, old: core.Namespace) -> None:
         new.status.phase = "Terminating" if old.metadata.HasField("deletionTimestamp") else "Active"
@@ -116,7 +117,8 @@ class NamespaceStrategy(Strategy[core.Namespace]):
     def validate_status_update(self, errors: FieldErrors, new: core.Namespace, old: core.Namespace) -> None:
         is_deleted = new.metadata.HasField("deletionTimestamp")
         phase = new.status.phase
-        if not errors.one_of("status.phase", phase, _PHASES):
+        is_known_phase = errors.one_of("status.phase", phase, _PHASES)
+        if not is_known_phase:
             return
         if is_deleted and phase == "Active":
             errors.invalid(

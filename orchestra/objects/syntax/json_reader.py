@@ -37,7 +37,7 @@ def read_json(text: str, budget: Budget) -> list[Document]:
         builder = TreeBuilder(budget)
         if not reader.read_value(builder):
             return documents
-        # The value `null` gives no document.
+        # This is None if the top-level value is `null`.
         document = builder.document()
         if document is not None:
             documents.append(document)
@@ -97,7 +97,7 @@ class _Reader:
             return False
         if token_type == "mark":
             raise Unreadable(self.line, f'not JSON: expected a value, found "{token}"')
-        # `text` keeps an unquoted value as it was written.
+        # `text` is the source text of a number, `true`, `false` or `null`.
         builder.scalar(
             self._parse_scalar(token_type, token), self.line, text="" if token_type == "string" else token
         )
@@ -139,9 +139,11 @@ class _Reader:
     def _invalid_token_message(self) -> str:
         """Returns the error message for the text at the current position, which is not a valid token."""
         rest = self._text[self._blank_end() :][:16]
-        # `explain_foreign_syntax` has the messages for C-style comments and Markdown fences.
-        if invisible.first_anywhere(rest[:1]):
+        # An example is a zero-width space.
+        is_invisible_character = bool(invisible.first_anywhere(rest[:1]))
+        if is_invisible_character:
             return invisible.error_message(rest[0])
+        # `explain_foreign_syntax` returns a message for a C-style comment or a Markdown fence, or else "".
         return explain_foreign_syntax(rest) or f"{rest.partition(chr(10))[0]!r} is unexpected"
 
     def _blank_end(self) -> int:
@@ -155,7 +157,8 @@ class _Reader:
         if token_type == "word":
             return _WORDS[token]
         if token_type == "number":
-            # A number too long for any field stays a string, so that the field's type error reports it.
+            # No API field holds so long a number. Keep it as a string, so that decoding the manifest later
+            # reports a wrong type for its field.
             return json.loads(token) if len(token) <= _DIGITS_MAX else token
         try:
             text: str = json.loads(token)

@@ -7,14 +7,16 @@ the members at that point. `frm` and `to` are the member ids of a message's send
 
 The fields are copied one to one, and `model.py` explains each of them. These are not in the Raft paper:
 
-- `outgoing` has the old voters during a membership change, and `context` the members' names and addresses.
-- `hint_index` and `hint_term` tell the leader where to try next after a refusal.
-- `round` numbers the heartbeats that linearizable reads wait for.
-- `HeartbeatResponse.received` lets the leader keep sending to a follower whose disk is slow. It is the index
-  of the last entry that the follower has accepted, or 0 if the follower has already written that to disk.
+- `outgoing` has the old voters during a membership change (joint consensus).
+- `context` has the members' names and addresses, as bytes that Raft does not interpret.
+- `hint_index` and `hint_term` tell the leader where to try next after a refused AppendRequest.
+- `round` is a counter in heartbeats. A linearizable read waits until a majority has echoed a new value.
+- `HeartbeatResponse.received` is the index of the follower's last entry that matches the leader's log. It is
+  set only while that entry is not on disk yet, so that the leader keeps sending despite a slow disk.
 - `SnapshotResponse.received` is the number of the snapshot's chunks that the follower has written to disk.
 - `stalled` means that the follower's disk is full or hangs.
-- `cold` means that the follower's API server is still filling its caches, so it is a poor next leader.
+- `cold` means that the API server, which runs in the same process as the follower, is still loading its
+  caches. That makes the follower a poor target for a leadership transfer.
 - `pre` marks a pre-vote, and `transfer` an election during a leadership transfer.
 - `stream` identifies one attempt to send a snapshot.
 """
@@ -123,7 +125,7 @@ def mark_from_wire(wire: pb.SnapshotMark) -> SnapshotMark:
 
 
 def encode_mark(mark: SnapshotMark) -> bytes:
-    """Encodes a mark for the journal, and for the file that stores the member's id and name."""
+    """Encodes a mark for storage on disk."""
     return mark_to_wire(mark).SerializeToString()
 
 
@@ -214,7 +216,10 @@ def _vote_or_snapshot_to_wire(
 
 
 def message_from_wire(wire: pb.PeerMessage, frm: int, to: int) -> Message | None:
-    """Converts a received message. Returns None if it is not a Raft message, or of an unknown type."""
+    """Converts a received message. Returns None if `_FROM_WIRE` has no converter for its type.
+
+    pb.PeerMessage also carries messages that are not part of Raft, such as latency probes.
+    """
     field_name = wire.WhichOneof("message")
     if field_name is None:
         return None

@@ -14,17 +14,18 @@ from orchestra_agent.node import user_ids
 def detect_environment(
     node: str, program: HAProxyProgram, folder: Path, is_isolated: bool, *, has_relay: bool
 ) -> ProxyEnvironment:
-    """Inspects the machine, and returns the facts for the pod manifests of the proxy and of its relay.
+    """Inspects the machine, and returns the facts that the proxy's pod manifest depends on.
 
-    folder: the proxy's folder in the agent's data directory.
-    is_isolated: whether the node runs containers in Linux namespaces.
-    has_relay: whether a second HAProxy forwards connections from the machine's ports to the proxy, through
-        Unix sockets. An agent that is not root needs it, because its pod network is in a separate network
-        namespace, in which the proxy cannot listen on the machine's ports.
+    folder: the proxy's folder in the node agent's data directory.
+    is_isolated: whether the node runs containers in Linux namespaces, and not as plain processes.
+    has_relay: whether the node also runs the relay, a second HAProxy that listens on the machine's ports and
+        forwards connections to the proxy through Unix sockets. An agent that is not root needs it. Such an
+        agent runs its pods, including the proxy, in a private network namespace, where they cannot listen on
+        the machine's ports.
     """
     program_folders = _folders_of(program)
     # `host_uid` is the agent's uid outside its user namespace, so it is 0 only for the machine's real root.
-    is_root = not user_ids.host_uid()
+    is_root = user_ids.host_uid() == 0
     # The folders that the proxy's user must be able to enter: without a mount namespace, also their parents.
     required_folders = (
         program_folders
@@ -43,8 +44,8 @@ def detect_environment(
 
 
 def _folders_of(program: HAProxyProgram) -> list[Path]:
-    """Returns the folders outside the system's own that the pod needs in order to run this HAProxy."""
-    # `folder` contains the program and its libraries. It is "" if the system's folders are enough.
+    """Returns the folders that the pod needs to run this HAProxy, besides system folders such as /usr."""
+    # `program.folder` contains HAProxy and its libraries. It is "" if they are in the system folders.
     if not program.folder:
         return []
     top = Path(program.folder)

@@ -1,9 +1,9 @@
 """Lists the node's programs, libraries and their configuration files, which a restricted container may see.
 
-A container without an image runs on the node's own files. `container_spec.py` restricts it to the paths
-listed here if its pod's namespace enforces the Pod Security level baseline or restricted, or if it is the
-node's ingress proxy (the HTTP proxy that serves Ingresses). This is an allowlist, because it is impossible to
-list all places where a machine's owner may keep secrets.
+Unlike Kubernetes, Orchestra can run a container without an image, on the node's own files.
+`container_spec.py` restricts such a container to the paths listed here if its pod's namespace enforces the
+Pod Security level baseline or restricted, or if it is the HTTP proxy that serves Ingresses. This is an
+allowlist, because it is impossible to list all places where a machine's owner may keep secrets.
 """
 
 import glob
@@ -28,8 +28,8 @@ _IN_ETC: Final = (
     "pki/tls/cert.pem", "pki/tls/certs", "pki/tls/openssl.cnf", "protocols", "python3", "python3.*",
     "services", "shells", "ssl/cert.pem", "ssl/certs", "ssl/openssl.cnf", "terminfo", "timezone",
 )  # fmt: skip
-# The visible entries of a Python installation's directory. The rest is hidden, because a virtual environment
-# may share its directory with private files, as after `python -m venv ~`.
+# The visible entries of a Python installation's directory. The rest is hidden, because that directory may be
+# a user's home, as after `python -m venv ~`.
 _BELOW_PYTHON: Final = ("bin", "lib", "lib64", "pyvenv.cfg")
 
 
@@ -44,6 +44,7 @@ def visible_paths() -> tuple[str, ...]:
         for prefix in pythons | set(map(os.path.realpath, pythons))
         for name in _BELOW_PYTHON
     ]
-    paths += [*orchestra.__path__, *orchestra_agent.__path__, str(Path(google.protobuf.__file__).parents[2])]
+    protobuf_site_packages = str(Path(google.protobuf.__file__).parents[2])
+    paths += [*orchestra.__path__, *orchestra_agent.__path__, protobuf_site_packages]
     existing = set(filter(os.path.lexists, map(os.path.normpath, paths)))
     return tuple(sorted(path for path in existing if existing.isdisjoint(map(str, Path(path).parents))))

@@ -4,9 +4,8 @@
 stream's events. It implements `rpc.web.HttpRequest`, and runs the server's HTTP handler in a task.
 
 A connection's `http2` is its protocol state, and its `sender` queues outgoing frames and does flow control.
-`flush_soon` schedules writing these frames to the socket. Handlers get the connection's `origin`, which has
-its socket, whether it uses TLS, and its authenticated caller. `server.calls` is the set of open requests, and
-`server.ended(request)` removes a request from it.
+`flush_soon` schedules writing these frames to the socket. A stream's `owner` is the object that receives the
+stream's events.
 """
 
 import asyncio
@@ -62,6 +61,7 @@ class Http2Request(HttpRequest):
         stream: Http2Stream,
         request_headers: RequestHeaders,
     ) -> None:
+        # `origin` has the connection's socket, whether it uses TLS, and its authenticated caller.
         super().__init__(
             request_headers.method, request_headers.path, request_headers.headers, connection.origin
         )
@@ -87,6 +87,7 @@ class Http2Request(HttpRequest):
         `ended` means that the request has no body.
         """
         self._has_request_ended = ended
+        # `calls` has all open requests, both gRPC and plain HTTP.
         self._server.calls.add(self)
         if self._server.can_accept_call(self._connection.http2):
             self.task = asyncio.Task(self._run(web), loop=self._connection.loop)
@@ -105,9 +106,9 @@ class Http2Request(HttpRequest):
         _wake(self._waiter)
 
     def expire_if_incomplete(self) -> None:
-        """Does nothing. The connection calls this periodically, so that a slow request can be ended.
+        """Does nothing, because an HTTP handler enforces its own deadlines.
 
-        An HTTP handler enforces its own deadlines instead.
+        The connection calls this on long-lived streams, to end gRPC calls whose request is still incomplete.
         """
 
     def on_cancelled(self) -> None:
@@ -136,7 +137,7 @@ class Http2Request(HttpRequest):
             log.error("internal error in a request", error, request=self.target[:200])
         finally:
             self.abort()
-            # The task's context holds this request, which would make a cycle.
+            # A context variable of the task may refer to this request. Break that reference cycle.
             self.task = None
 
     def _finish(self, reply: HttpResponse | None) -> None:
@@ -163,8 +164,9 @@ class Http2Request(HttpRequest):
             # The client is still sending a body that the handler has not read. An UnreadBody takes over the
             # stream's events, and discards the rest.
             sender.set_reader_bytes(stream, 0)
-            stream.owner = rest = UnreadBody(sender, stream)
-            rest.drop(unread)
+            stream.owner = unread_body = UnreadBody(sender, stream)
+            # The bytes that were already buffered count as discarded too.
+            unread_body.drop(unread)
 
     def _block(self, status: int, headers: Headers) -> bytes:
         """Returns the HPACK-encoded header block.
@@ -184,6 +186,7 @@ class Http2Request(HttpRequest):
         _wake(self._waiter)
         _wake(self._writable)
         self._connection.flush_soon()
+        # This removes the request from `calls`.
         self._server.ended(self)
 
     # The handler calls these.
@@ -218,6 +221,7 @@ class Http2Request(HttpRequest):
         self._connection.flush_soon()
 
     async def write(self, data: bytes, seconds: float | None = None) -> None:
+        """Sends a chunk of the body. Aborts the response if flow control blocks it for over `seconds`."""
         self._check_open()
         if not data or self.method == "HEAD":
             return

@@ -7,8 +7,9 @@ safe, and keeps idle connections. A "stream" is a long-running request, such as 
 A connection to a pod is a tunnel through the agent (Orchestra's kubelet) of the pod's node. The tunnel passes
 through the leader, which is the master that the agents are connected to. `PodStreams` opens such tunnels.
 
-A server's pods may be asleep, which means scaled to zero while idle. A call then wakes them and waits, unless
-the context variable `IS_ROUTINE` marks it as routine, as for a periodic availability check.
+Unlike Kubernetes, Orchestra can scale a server's pods to zero while they are idle. They are then "asleep". A
+call wakes them and waits. The exception is a background call, such as a periodic availability check, for
+which the caller sets the context variable `IS_ROUTINE`: it fails instead.
 
 A failed call raises RemoteError, whose attribute `why` is a `FailureCause`.
 """
@@ -66,8 +67,9 @@ CONNECTION_ERRORS: Final = (ApiError, OSError, h11.ProtocolError, zlib.error)
 
 # A Service is resolved again after this time, and whenever a call cannot connect to any endpoint.
 _RESOLVE_INTERVAL_SECONDS: Final = 0.5
-# A request that cannot be retried reuses a connection only if it has been idle for less than this. No server
-# closes a connection so soon.
+# A request that cannot be retried reuses a connection only if it has been idle for less than this. That is
+# far below servers' usual idle timeouts, so the server is unlikely to close the connection as the request is
+# sent.
 _FRESH_SECONDS: Final = 0.5
 # An endpoint that has failed is tried last for this long.
 _FAILED_SECONDS: Final = 5.0
@@ -96,8 +98,9 @@ class _TransientError(RemoteError):
 class ConnectionPools:
     """All pools of a master. A pool is removed when it has no calls and no idle connections.
 
-    `leader_changed()` waits until another master becomes the leader, at which point open tunnels are closed.
-    `front_proxy()` returns the client certificate for aggregated servers.
+    `leader_changed()` waits until another master becomes the leader. Each tunnel is closed at that point,
+    because it passes through the old leader. `front_proxy()` returns the front proxy client certificate, with
+    which the master authenticates to aggregated servers.
     """
 
     def __init__(
@@ -192,7 +195,7 @@ class ConnectionPools:
     ) -> AsyncIterator[HttpConnection]:
         """Sends a request, and yields the connection once the head of the response has arrived.
 
-        The timeout `seconds` also covers the block, unless `is_stream` is set.
+        The timeout `seconds` also covers the body of the caller's `async with`, unless `is_stream` is set.
         Raises: RemoteError, TooManyRequests.
         """
         key = _PoolKey(server, self._front_proxy() if server.is_aggregated else None, for_user)
@@ -247,8 +250,9 @@ class ConnectionPools:
     ) -> HttpConnection:
         """Sends a request, with retries, and returns the connection on which the response has begun.
 
-        While it waits, `wait_reasons` holds one error with the reason, for the message of a timeout. The
-        context that keeps a sleeping Service awake is added to `exit_stack`.
+        Before it waits, it replaces the content of `wait_reasons` with an error that says what it waits for.
+        The caller reports that error if the call times out. If the Service's pods can sleep, they are kept
+        awake until `exit_stack` is closed.
         """
         server = pool.server
         # A request is repeatable if it does no harm when the server gets it twice.
@@ -262,6 +266,7 @@ class ConnectionPools:
                 if pool.may_sleep and server.service and not is_kept_awake and not IS_ROUTINE.get():
                     wait_reasons[:] = (_asleep_error(server),)
                     is_kept_awake = True
+                    # Entering this context wakes the pods, and waits until one of them is ready.
                     await exit_stack.enter_async_context(
                         keep_service_awake(self._pod_streams, *server.service, self._leader_changed)
                     )
@@ -279,7 +284,8 @@ class ConnectionPools:
                 pool.mark_failed(connection.endpoint)
                 if not isinstance(error, CONNECTION_ERRORS):
                     raise
-                # The server may have closed a reused connection while it was idle.
+                # The server may have closed a reused connection while it was idle. Unavailable means that the
+                # tunnel has broken.
                 is_stale = connection.idle_since is not None and isinstance(error, OSError)
                 if not request.is_repeatable or not (is_stale or isinstance(error, Unavailable)):
                     raise _to_remote_error(error, connection.endpoint) from None
@@ -289,7 +295,7 @@ class ConnectionPools:
                 return connection
 
     async def _get_connection(self, pool: "_Pool", idle_seconds: float) -> HttpConnection:
-        """Returns a connection to the next endpoint in round-robin order, or else to one that accepts.
+        """Returns a connection to the next endpoint in round-robin order. If that fails, it tries others.
 
         It reuses a connection that has been idle for less than `idle_seconds`.
         """
@@ -315,7 +321,8 @@ class ConnectionPools:
 
         try:
             attempts = [partial(attempt, each) for each in endpoints]
-            # Each further attempt starts when one has failed, or after a short time without a result.
+            # The next attempt starts when one raises RemoteError, or after a short time without a result. If
+            # several succeed, `discard` closes the extra connections.
             _, connection = await first_to_succeed(attempts, (RemoteError,), discard)
             return connection
         except RemoteError:
@@ -336,6 +343,8 @@ class ConnectionPools:
             pool.set_endpoints([])
             raise
         except ApiError as error:
+            # NO_AGENT is the cause both for a disconnected agent and, as here, for a cluster without a
+            # leader.
             raise _TransientError(FailureCause.NO_AGENT, f"the service cannot be read: {error}") from None
 
     async def _connect(self, pool: "_Pool", endpoint: ServiceEndpoint) -> HttpConnection:
@@ -344,13 +353,13 @@ class ConnectionPools:
                 direct = BackgroundConnection(dial(endpoint.address, endpoint.port), leader_changed=None)
                 return await self._secure(pool, endpoint, direct)
             try:
-                # The Pipe carries the bytes that are sent into the tunnel.
-                tunnel = tunnel_to(self._pod_streams, tunnel_request, Pipe())
+                tunnel = tunnel_to(self._pod_streams, tunnel_request, outbox=Pipe())
                 return await self._secure(pool, endpoint, BackgroundConnection(tunnel, self._leader_changed))
             except Unavailable as error:
                 # `error.kind` is "nodes" if the agent of the pod's node is not connected. The pod keeps
-                # running meanwhile, so dial its IP address directly. If the master is outside the pod
-                # network, that may reach an unrelated machine, so the certificate must be verified.
+                # running meanwhile, so dial its IP address directly. On the master's own network, that
+                # address may belong to an unrelated machine. Only the TLS certificate would reveal that, so
+                # do not dial if certificates are not verified.
                 if error.kind == "nodes" and not pool.server.skips_verification:
                     with suppress(RemoteError, *CONNECTION_ERRORS):
                         async with asyncio.timeout(_DIRECT_SECONDS):
@@ -442,7 +451,7 @@ class _Pool:
             if (
                 connection.endpoint == endpoint
                 and (connection.idle_since or 0) > since
-                # This means that the server has sent nothing that is still unread.
+                # The connection is open, and has no unread data.
                 and connection.transport.is_drained
             ):
                 self.idle.pop(connection).cancel()
@@ -490,7 +499,7 @@ def _to_remote_error(error: Exception, endpoint: ServiceEndpoint, operation: str
         case NotFound():
             return RemoteError(FailureCause.NO_ENDPOINTS, f"{where}: {error}")
         case ApiError():
-            # `not_done` means that the request has not reached the server, so it can be retried.
+            # `not_done` marks an error after which connecting again is safe, such as a change of leader.
             error_type = _TransientError if error.not_done else RemoteError
             return error_type(FailureCause.NO_AGENT, f"{where}: {error}")
         case ssl.SSLError():

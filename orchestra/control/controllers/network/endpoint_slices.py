@@ -7,10 +7,12 @@ reads only the pods that have changed.
 Every written slice is sent to every node, so slice writes have a cluster-wide rate limit. While it is
 exceeded, the pod changes of each Service are delayed for a few seconds and written as a batch.
 
-Two features of Orchestra also affect the slices. With scale to zero (`sleeping_workloads`), the endpoints of
-an idle workload are *withdrawn*, that is, marked as not ready while its pods still run. And when the agents
-(Orchestra's kubelets) of many nodes disconnect at once, the node lifecycle controller declares these nodes
-*cut off*: their pods count as not ready before the pods' statuses show it.
+Two features that Kubernetes lacks make the endpoints of ready pods count as not ready:
+
+- Scale to zero (`sleeping_workloads.py`). Shortly before the pods of an idle workload are stopped, their
+  endpoints are *withdrawn*, so that they get no new connections.
+- When many nodes become unreachable at once, updating the statuses of all their pods takes long. The node
+  lifecycle controller lists such nodes as *cut off*, so that the slices need not wait for those updates.
 
 A slice is *managed* if its `managed-by` label names this controller. In event handlers, `latest(old, new)` is
 the object's new state, or its last state if it was deleted.
@@ -63,8 +65,9 @@ BY_SERVICE = "service"
 
 # The burst size of the rate limit, in seconds of the sustained rate.
 _BURST_SECONDS: Final = 5
-# The longest time for which the rate limit may delay a pod change, counted from the Service's last write.
-# When a pod stops serving, the change is written at once, except if the pod is on a node that is cut off.
+# The rate limit delays a pod change until at most this long after the last write of the Service's slices.
+# It does not delay the change of a pod that stops being ready or is deleted, unless the pod's node is cut
+# off.
 _DELAY_NS_MAX: Final = 4 * NS_PER_SECOND
 # Replaces _DELAY_NS_MAX for the pods of a node that was just cut off, is no longer cut off, or has a new
 # zone.
@@ -135,15 +138,15 @@ class EndpointSlicesReconciler:
         self._pods = context.informers.of(POD)
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
-        # The Services' selectors, kept in `context.selections`: an index, shared by all controllers, of which
-        # selectors match which pods. The selector NOTHING matches no pod.
+        # Holds each Service's selector, and calls `_pod_changed` when a pod that it matches changes. The
+        # matching is done by `context.selections`, an index that all controllers share.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         self._pending: dict[Key, _PendingChanges] = {}
         self._rate_limiter = TokenBucketLimiter(
             context.settings.slice_writes_per_second, _BURST_SECONDS, _DELAY_NS_MAX
         )
-        # A second rate limit, which applies only while very many pods in the cluster are changing. It may
-        # delay a write that is not urgent by up to 30 seconds more.
+        # A second rate limit, which applies only while very many pods in the cluster are changing. It delays
+        # a write by up to 30 seconds more, but only if `can_wait` in `reconcile` is true.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._scale_to_zero_index = scale_to_zero_index
         scale_to_zero_index.on_slices_outdated = self._queue_full_plan
@@ -253,7 +256,7 @@ class EndpointSlicesReconciler:
         if service.metadata.HasField("deletionTimestamp") or not needs_managed_slices(service):
             return DONE
         pending = self._pending.setdefault(key, _PendingChanges())
-        # `selected_by` returns the workloads behind the Service that may scale to zero. If there is one, the
+        # `selected_by` returns those of the Service's workloads that may scale to zero. If there is one, the
         # slices get a full plan, and are never delayed.
         may_scale_to_zero = any(self._scale_to_zero_index.selected_by(key))
         versions = _resource_versions(service, slices)
@@ -288,6 +291,7 @@ class EndpointSlicesReconciler:
         plan = await run_time_sliced(endpoint_slices.plan_in_steps(observed))
         if count := len(plan.create) + len(plan.update) + len(plan.delete):
             pending.written_ns = self._now_ns()
+            # `spend` takes one token for each write, and returns how long the next write has to wait.
             pending.rate_limit_delay_ns = self._rate_limiter.spend(pending.written_ns, count)
         written = await write_slices(self._writes, key, plan)
         if self._zone_capacities is not None:
@@ -321,12 +325,12 @@ class EndpointSlicesReconciler:
             service,
             pods,
             slices,
-            self._zones,
-            may_scale_to_zero,
-            withdrawn,
-            self._cut_off_nodes,
-            changed,
-            zone_cpus,
+            zones=self._zones,
+            may_scale_to_zero=may_scale_to_zero,
+            withdrawn=withdrawn,
+            cut_off_nodes=self._cut_off_nodes,
+            changed=changed,
+            zone_cpus=zone_cpus,
         )
 
     def _zone_cpus(self, service: core.Service) -> dict[str, int] | None:

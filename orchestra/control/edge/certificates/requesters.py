@@ -1,12 +1,13 @@
 """Indexes Ingresses and Gateways by the TLS Secrets that they request, and decides who owns each host name.
 
-Only one namespace, the host's owner, gets a certificate for a host. That is the first namespace to name the
-host in an Ingress, a Gateway or a route, for as long as it keeps naming it. `controllers.py` fills the index,
-and `issuer.py` and `status.py` read it.
+Orchestra obtains TLS certificates itself, as cert-manager does for Kubernetes. Only one namespace, the host's
+owner, gets a certificate for a host. That is the first namespace to name (list) the host in an Ingress, a
+Gateway or a route, for as long as it keeps naming it. `controllers.py` fills the index, and `issuer.py` and
+`status.py` read it.
 
-The owners are persisted (see `acme_state.py`), so they survive when another master takes over the
-controllers. The parameter `owners` maps a host, or _WILDCARD_PREFIX plus a wildcard host, to its stored
-`StateRecord`. The record's `text` is the owning namespace, and its `keep` is the Unix time when it expires.
+The owners are persisted by `acme_state.py`, so that they survive a restart of the controllers. The parameter
+`owners` has the stored records, under keys such as "a.example.com" or, for a wildcard,
+"issued/*.example.com". A record's `text` is the owning namespace, and its `keep` is its expiry in Unix time.
 
 `DesiredCertificates` is what one object requests. `secrets` has the hosts for each Secret's name, and
 `named_hosts` has all of the object's hosts, even those without a certificate. `issuer` selects the
@@ -143,17 +144,18 @@ class RequesterIndex:
     def _namespaces_naming(self, host: str, asking_namespace: str) -> Iterator[tuple[_Since, str]]:
         """Yields (since when, namespace) for each object that names a host.
 
-        For an HTTPRoute or a GRPCRoute, it yields the namespace of the route's Gateway. It skips the routes
-        in `asking_namespace`, which wants a certificate for the host. That namespace could otherwise lose the
-        host to another one, merely by attaching a route to the other's Gateway.
+        A route (an HTTPRoute or a GRPCRoute) counts for the namespace of its Gateway. The routes in
+        `asking_namespace`, which wants a certificate for the host, are skipped. Otherwise, if namespace A
+        attached its own route to a Gateway in namespace B, B could become the owner, and A would be refused.
         """
         for ref, since in self._objects_by_host.get(host, {}).items():
             yield since, ref.namespace
-        # `source` is an object with routing rules for the host, as KIND/NAMESPACE/NAME. `front` is where they
-        # are served: NAMESPACE/GATEWAY/PORT for a port of a Gateway, or nodes/PORT for a port of the nodes.
-        for front, created, source in self._table.sources_of(host):
-            if front.count("/") == 2 and "Route/" in source and source.split("/")[1] != asking_namespace:
-                yield (created, 0), front.partition("/")[0]
+        # `source` is the Ingress or route, as KIND/NAMESPACE/NAME. `listener` is the port that serves it:
+        # NAMESPACE/GATEWAY/PORT for a port of a Gateway, or nodes/PORT for a port of the nodes.
+        for listener, created, source in self._table.sources_of(host):
+            is_gateway_route = listener.count("/") == 2 and "Route/" in source
+            if is_gateway_route and source.split("/")[1] != asking_namespace:
+                yield (created, 0), listener.partition("/")[0]
 
     def _is_named_by(self, host: str, owner: str, namespace: str) -> bool:
         return any(each == owner for _, each in self._namespaces_naming(host, namespace))
@@ -166,10 +168,11 @@ class RequesterIndex:
         )
 
     def owner(self, host: str, namespace: str, owners: Records) -> str:
-        """Returns the namespace that owns a host. `namespace` wants a certificate for it, and must name it.
+        """Returns the namespace that owns a host, for a certificate request from `namespace`.
 
-        The recorded owner keeps a host while it names it. Otherwise the host goes to the namespace that has
-        been issued a wildcard for it, or else to the first namespace that named it.
+        An Ingress or a Gateway in `namespace` must name the host. The recorded owner keeps a host while it
+        names it. Otherwise the host goes to the namespace that has been issued a wildcard that covers it, or
+        else to the first namespace that named it.
         """
         if host.startswith("*."):
             return self._wildcard_owner(host, namespace, owners)
@@ -178,10 +181,12 @@ class RequesterIndex:
         return owner or min(self._namespaces_naming(host, namespace))[1]
 
     def _wildcard_owner(self, wildcard: str, namespace: str, owners: Records) -> str:
-        """Returns the owner of a wildcard, or a competitor (other than `namespace`) if there is one.
+        """Like `owner`, for a wildcard such as *.example.com.
 
-        Until *.example.com is issued, a competitor is any namespace that names a host like a.example.com.
-        Afterwards, it must be the recorded owner of such a host.
+        `namespace` must not get a certificate that is valid for another namespace's host, such as
+        a.example.com. So if there is such a competing namespace, it is returned in place of the owner. While
+        the wildcard has no recorded owner, any namespace that names such a host competes. Afterwards, only
+        the recorded owner of such a host does.
         """
         if namespace == SYSTEM_NAMESPACE:
             # kube-system gets any wildcard. A user who can read its Secrets has the private key of the

@@ -5,12 +5,12 @@ between: `set_defaults`, `prepare`, `violations`, `warnings`, `storage_error`, `
 
 A request has the new object `obj`, the stored object `old`, and `removes`, which is whether the write deletes
 the object from the store. A write is "strict" if its caller sets `write_options.strict`, as the REST API
-always does. It is validated exactly as in Kubernetes, with the additional rules of the module `strict`. Other
-writes, such as those through Orchestra's own gRPC API, get only a warning for some mistakes that earlier
-releases accepted.
+always does. It is validated exactly as in Kubernetes; `strict.py` has the checks that only such writes get.
+Other writes, such as those through Orchestra's own gRPC API, get only a warning for some mistakes that
+earlier releases accepted.
 
-An object's metadata.managedFields are stored as compressed bytes, called a "pack". The request brings the new
-pack in `packed_managed_fields`, and `prepare` stores it in `obj` with `recording.attach_pack`.
+An object's metadata.managedFields are stored as compressed bytes, called a "pack". A request has the updated
+pack in `packed_managed_fields`. `recording.attach_pack(new, old, pack)` puts it into the metadata of `new`.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
@@ -39,7 +39,7 @@ from orchestra.store.objects.writes.commit import Committer, WriteConflict, Writ
 
 
 class WriteRequest(Request[ObjectT_co]):
-    """An admission request, extended with the steps of a write that read no other object from the store."""
+    """An admission request, extended with methods for the steps of its write. Subclasses override them."""
 
     __slots__ = ()
 
@@ -97,10 +97,11 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        # `write_options.view` is the request's API version, or None if the kind is stored in that version.
-        # Its own attribute `view` is a converter to the stored version, which also has the extra rules.
-        version = self.write_options.view
-        return [] if version is None or version.view is None else version.view.violations(self.obj, self.old)
+        # The resource in the request's API version, or None if the kind is stored in that version.
+        resource = self.write_options.view
+        # This converts between the two versions, and has the extra validation rules of the request's version.
+        converter = None if resource is None else resource.view
+        return [] if converter is None else converter.violations(self.obj, self.old)
 
 
 @dataclass(slots=True)
@@ -125,7 +126,7 @@ class CreateWrite(WriteRequest[ObjectT_co]):
         self.obj = lifecycle.prepare_create(
             self.obj, now_ns=now_ns, uid=self.uid, name_suffix=self.name_suffix
         )
-        recording.attach_pack(self.obj, None, self.packed_managed_fields or b"")
+        recording.attach_pack(self.obj, old=None, pack=self.packed_managed_fields or b"")
         return True
 
     def violations(self) -> list[Violation]:
@@ -150,7 +151,7 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
 
     @property
     def _strategy_subresource(self) -> str:
-        """The subresource to pass to the kind's strategy, which treats a scale as an update of the object."""
+        """The subresource for the kind's validation and preparation. They treat `scale` as a plain update."""
         return "" if self.subresource == "scale" else self.subresource
 
     def set_defaults(self) -> None:
@@ -183,14 +184,14 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
     def warnings(self) -> list[Violation]:
         if self.subresource == "status":
             return status_warnings_of(self.obj)
-        # Kubernetes writes a scale as an update of the whole object.
+        # A write of `scale` gets the warnings of a plain update, as in Kubernetes.
         return [] if self._strategy_subresource else warnings_of(self.obj, self.old)
 
 
 class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
-    """Orchestra's own status update that changes a pod's phase. `obj` is a copy of `old` with the new status.
+    """A faster `UpdateWrite` for a status that changes a pod's phase. The verb `report_status` uses it.
 
-    This is a fast path. The pod is known to have changed, so it need not be compared or copied again.
+    `obj` is a copy of `old` with the new status. So it need not be compared with `old`, or copied again.
     """
 
     __slots__ = ()
@@ -218,11 +219,11 @@ class BindWrite(WriteRequest[ObjectT_co]):
 
 
 class AllocateWrite(WriteRequest[ObjectT_co]):
-    """Stores what a master has allocated to an object, such as a Node's pod CIDR.
+    """Stores a value that the control plane has allocated to an object, such as a Node's pod CIDR.
 
-    The same transaction writes `reservations.acquired`, the store's keys that mark those values as taken.
-    This write skips validation, because it sets fields that users may not change, and because it must also
-    work on objects that earlier releases stored.
+    `reservations.acquired` has an entry for each allocated value. The same transaction stores these entries,
+    so that no other object can get the same value. This write skips validation, because it sets fields that
+    users may not change, and because it must also work on objects that earlier releases stored.
     """
 
     __slots__ = ()

@@ -38,6 +38,7 @@ def path_tests(match: routes.Match) -> list[str]:
     if match.type == routes.Match.EXACT:
         return [f"var(txn.path) -m str -- {escape_word(normalized_path(match))}"]
     prefix = normalized_path(match)
+    # With a slash appended to both, the prefix /a matches /a and /a/b, but not /ab.
     return [f"var(txn.path),concat(/) -m beg -- {escape_word(prefix + '/')}"] if prefix else []
 
 
@@ -65,12 +66,13 @@ def other_tests(rule: routes.Rule) -> list[str]:
 
 
 def widened_tests(rule: routes.Rule, is_rejected: Callable[[str], bool]) -> list[str]:
-    """Returns tests that HAProxy accepts, and that match every request which an unservable rule might match.
+    """Returns looser tests for a rule that cannot be served, such as one with an invalid regular expression.
 
-    The proxy answers those requests with an error, so that they do not reach another rule's backend. Each
-    valid match stays as it is. An invalid path match becomes its literal prefix, and an invalid match of a
-    header or a query parameter only requires its presence. `is_rejected` returns whether HAProxy has refused
-    an earlier configuration because of the given test.
+    They match at least all the requests that the rule was meant for. The proxy answers those requests with an
+    error, so that they do not reach another rule's backend. Each valid match stays as it is. An invalid path
+    match becomes its literal prefix, and an invalid match of a header or a query parameter only requires its
+    presence. A match also counts as invalid if `is_rejected(test)` is true for one of its tests, which means
+    that HAProxy has already failed to load a configuration because of that test.
     """
 
     def accepted(tests_of: Callable[[], list[str]]) -> list[str] | None:
@@ -102,7 +104,7 @@ def widened_tests(rule: routes.Rule, is_rejected: Callable[[str], bool]) -> list
 
 
 def widened_prefix(path: routes.Match) -> str:
-    """Returns a prefix that all paths have which this match might accept.
+    """Returns a common prefix of all the paths that this match might accept.
 
     That is the literal text with which a regular expression begins, or a plain path up to its first control
     character.
@@ -118,6 +120,7 @@ def _any_value(match: routes.Match) -> routes.Match:
 
 def _query_byte_pattern(byte: int) -> str:
     """Returns a pattern for one byte of a query parameter's name, either plain or percent-encoded."""
+    # In a query, a space is written as "+", and "&", "=" and "+" in a name are always percent-encoded.
     plain = {ord(" "): r"\+|", ord("&"): "", ord("="): "", ord("+"): ""}.get(byte, rf"\x{byte:02x}|")
     return f"(?:{plain}%(?i:{byte:02x}))"
 

@@ -1,11 +1,12 @@
 """Informs the master that only the node agent has died, and that its containers keep running.
 
-To the master, a dead agent and a dead machine look the same: the agent's stream ends. The spawner (the parent
-of all containers) outlives the agent, so it makes a gRPC call that reports the difference. The master then
-waits for a new agent instead of replacing the node's pods. If the master supports it, the call is "held
-open": the master answers only when an agent is back or `hold_s` is over, so that it sees the call break if
-the machine goes down after all. The agent encodes the call in advance, as bytes of HTTP/2, because the
-spawner has no gRPC library.
+To the master (the control plane server), a dead agent and a dead machine look the same: the agent's
+connection ends. The spawner, the parent process of all containers, outlives the agent, so it makes a gRPC
+call that reports the difference. The master then waits for a new agent instead of replacing the node's pods.
+
+Unless the master is of an older release, the call is "held open": the master answers only when an agent has
+connected again or `hold_s` seconds have passed. If the machine goes down meanwhile, the master sees the call
+break. The agent encodes the call in advance, as bytes of HTTP/2, because the spawner has no gRPC library.
 """
 
 from __future__ import annotations
@@ -21,13 +22,14 @@ from orchestra_agent.runtime.spawner.linux.descriptors import close_all, open_de
 from orchestra_agent.runtime.spawner.linux.syscalls import set_parent_death_signal
 from orchestra_agent.runtime.spawner.state import Serializable
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import ClassVar, Self
 
-# The wait before the call. When the whole machine goes down, the agent may die a few milliseconds before the
-# spawner, which must not report in that moment that the containers keep running.
+# The wait between the agent's death and the call. When the whole machine goes down, the agent may die a few
+# milliseconds before the spawner. Without the wait, the spawner would falsely report that the containers run.
 _DELAY_S = 0.02
 # The timeouts for connecting, and for the answer to a call that is not held open.
 _CONNECT_S = 1.0
@@ -50,8 +52,8 @@ _GO_AWAY = 7
 class DeathNotice(Serializable):
     """The call that the spawner makes to a master when the agent has died, and the process that makes it."""
 
-    # At an upgrade, the spawner serializes this object for its new version. The serialized form keeps the
-    # names that earlier releases used: "Will" for the class, "words" for the attribute `call`, and so on.
+    # At an upgrade, the spawner serializes this object and executes its new version, which restores it. The
+    # class and three attributes have been renamed, and are still serialized under these former names.
     STATE_NAME = "Will"
     STATE_FIELDS: ClassVar = {"call": "words", "hold_s": "stays_s", "sender": "speaker"}
 
@@ -66,16 +68,16 @@ class DeathNotice(Serializable):
         self.tls: list[str] = []
         # When to send the call, by the monotonic clock; 0 if none is scheduled.
         self.due = 0.0
-        # A pidfd of the process that makes the call, also after that process has exited; -1 for none.
+        # A pidfd of the child process that makes the call, or -1. It stays open until `hang_up`.
         self.sender = -1
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns a notice with default values, which is then filled with the stored attributes."""
+        """Returns a notice with default values, into which the serialized attributes are restored."""
         return cls()
 
     def set(self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()) -> None:
-        """Replaces the call for the future. A call in progress is not cancelled."""
+        """Sets the call to make when the agent next dies. A call in progress is not cancelled."""
         self.host = host
         self.port = port
         self.call = call

@@ -31,13 +31,17 @@ class Poller:
         self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLOUT if wanted else 0))
 
     def set_edge_triggered(self, fd: int, wanted: bool) -> None:
-        """Sets whether the descriptor is edge-triggered, so that a closed peer is not reported constantly."""
+        """Sets whether the descriptor is edge-triggered.
+
+        Use it to keep watching a terminal whose other end is closed, but may be opened again. A
+        level-triggered epoll would report the hangup at every `wait`, and so cause a busy loop.
+        """
         if wanted != (fd in self._edge_triggered):
             self._edge_triggered ^= {fd}
             self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLET if wanted else 0))
 
     def forget(self, fd: int) -> None:
-        """Stops watching a descriptor. Call this before closing it. May be called again."""
+        """Stops watching a descriptor, if it is watched. Call this before closing it."""
         if self._handlers.pop(fd, None) is not None:
             self._edge_triggered.discard(fd)
             self._epoll.unregister(fd)

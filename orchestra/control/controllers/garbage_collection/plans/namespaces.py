@@ -3,7 +3,7 @@
 The namespace controller calls these pure functions, which also build the conditions of the namespace's
 status.
 
-Source: Kubernetes' pkg/controller/namespace/deletion, with ordered deletion.
+Source: Kubernetes' pkg/controller/namespace/deletion, with the feature gate OrderedNamespaceDeletion.
 """
 
 from collections import Counter
@@ -35,9 +35,10 @@ _CONDITIONS_WITHOUT_PROBLEM = {
 # The most finalizers, and the most failures, that one condition's message lists.
 _FINALIZERS_NAMED_MAX = 100
 _FAILURES_NAMED_MAX = 10
-# Deleting a namespace's content is delayed for the sake of `kubectl delete -f`. That command may delete the
-# namespace first and the objects in it next, and fails for those that are already gone. Kubernetes waits 5 s.
-# We wait until no object in the cluster has been deleted for _PAUSE_NS, and at most for _GRACE_NS.
+# The controller waits before it deletes a namespace's content. `kubectl delete -f FILE` may delete the
+# namespace first and the objects in it next, and would report NotFound if the controller had been faster.
+# Kubernetes always waits 5 s. Orchestra waits until no object in the cluster has been deleted for _PAUSE_NS,
+# which suggests that such a command has finished, but no longer than _GRACE_NS.
 _PAUSE_NS = NS_PER_SECOND
 _GRACE_NS = 5 * NS_PER_SECOND
 
@@ -91,9 +92,9 @@ def conditions(
 ) -> list[core.NamespaceCondition]:
     """Returns the conditions that show what a deleted namespace is waiting for.
 
-    `remaining` has the objects that still exist after their deletion was requested, by built-in, custom or
-    aggregated kind. `undiscovered` and `undeleted` have the errors of aggregated API servers that failed to
-    list their kinds, or to delete their objects.
+    `remaining` maps each kind to its objects that still exist after their deletion was requested.
+    `undiscovered` has the errors of aggregated API servers that failed to list their kinds, and `undeleted`
+    the errors of those that failed to delete their objects.
     """
     counts = sorted(
         f"{kind.plural}.{kind.group} has {len(each)} resource instances"
