@@ -45,10 +45,11 @@ class Lister(Protocol):
 
 
 class Revision(NamedTuple):
-    """One revision of a workload. Its holder is the ReplicaSet or ControllerRevision with the template."""
+    """One revision of a workload."""
 
     number: int
     template: core.PodTemplateSpec
+    # The object that stores this revision.
     holder: "apps.ReplicaSet | apps.ControllerRevision"
 
     @property
@@ -68,7 +69,7 @@ async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision
     owned = owned_revisions(obj, (await client.list(CONTROLLER_REVISION, namespace, labels=labels)).items)
     revisions = []
     for each in owned:
-        # This is None for a ControllerRevision that holds other data, as one of a third party may.
+        # This is None if the ControllerRevision's `data` has no valid pod template.
         template = template_in(each)
         if template is not None:
             revisions.append(Revision(each.revision, template, each))
@@ -76,7 +77,7 @@ async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision
 
 
 async def running_revision(client: Lister, obj: "RevisionedObject") -> int:
-    """Returns the number of the revision that is being rolled out, or 0 if it has no number yet."""
+    """Returns the number of the workload's current revision, or 0 until its controller has assigned one."""
     if kind_of(obj) is DEPLOYMENT:
         text = obj.metadata.annotations.get(REVISION, "")
         return int(text) if text.isdecimal() else 0

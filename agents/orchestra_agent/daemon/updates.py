@@ -1,4 +1,4 @@
-"""Applies the master's updates: starts and stops pods, and passes on Services, volumes and configuration.
+"""Applies the updates that the master (the control plane) sends to the node agent: pods, Services and more.
 
 `master_handler.py` calls `UpdateHandler` with each batch. In `agent_v1.proto`, an `Order` is one changed or
 removed object, and `Orders` is a batch of them. Each session (the agent's stream to the master) begins with a
@@ -12,9 +12,12 @@ grace period. The `WorkerContext` has what all workers share, such as the node's
 address ranges of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
 
 After the cluster's store was restored from a backup, the master's objects are out of date, and applying them
-at once would interrupt the Services. So all changes of EndpointSlices go through `RestoreGracePeriod`. For a
-while after a restore, it keeps the node's previous slices, and lets the unlisted pods that serve them run on.
-It also delays the start of pods with PersistentVolumeClaims, and holds those pods in its `deferred`.
+at once would interrupt the Services. `RestoreGracePeriod` softens this for a short time after a restore:
+
+- It holds back the master's EndpointSlices, so that traffic still goes to the pods that got it before. At
+  other times, its `set_slice` and `remove_slice` pass each change straight to the `catalog`.
+- It lets such pods keep running although they are unlisted.
+- It delays the start of pods with PersistentVolumeClaims, which wait in its `deferred`.
 """
 
 import asyncio
@@ -75,11 +78,11 @@ class UpdateHandler:
         self._report = report
         # None except while a session's snapshot arrives.
         self._initial: _InitialSnapshot | None = None
-        # By uid: pods from the node's disk that no longer run, as after a reboot. They are kept until a
-        # master has listed the node's pods.
+        # By uid: the pods that the previous agent process saved on disk, and whose containers are gone, as
+        # after a reboot. Each is kept until it starts again, or the first snapshot is complete.
         self._stored: dict[str, core.Pod] = {}
-        # The termination reason to record for containers that a pod's last status shows as running. The
-        # default says that they were killed along with the spawner, the parent process of all containers.
+        # The exit status to report for a container that is gone, although its pod's status shows it running.
+        # The default says that it was killed when the spawner, the parent process of all containers, died.
         self._unknown_exit = SPAWNER_LOST
         self._restore_grace = RestoreGracePeriod(network.catalog, context.volumes)
         # Set when the agent shuts down, so that no more pods start.
@@ -88,7 +91,8 @@ class UpdateHandler:
     def restore(self, pods: dict[str, core.Pod], unknown_exit: UnknownExit) -> None:
         """Takes the pods that the previous agent process saved on disk, and reserves their IP addresses.
 
-        unknown_exit: the termination reason to record for their containers.
+        This is part of the agent's start, and is unrelated to backups. `unknown_exit` is the exit status to
+        report for those of their containers that were running.
         """
         self._stored = {uid: pod for uid, pod in pods.items() if self._registry.get(uid) is None}
         self._unknown_exit = unknown_exit
@@ -150,7 +154,11 @@ class UpdateHandler:
         self._registry.add(new_worker(pod, self._context, machine))
 
     async def _start_assigned(self, pod: core.Pod) -> None:
-        """Starts a pod that the master has assigned here, and stops unlisted pods that use its claims."""
+        """Starts a pod that the master has assigned to this node.
+
+        Unlisted pods that still run after a restore are stopped first if they share a PersistentVolumeClaim
+        with it.
+        """
         for uid in self._restore_grace.pop_conflicting_pods(pod):
             await self._stop_unlisted(uid)
         if not self.closed and self._registry.get(pod.metadata.uid) is None:
@@ -162,7 +170,7 @@ class UpdateHandler:
             await self._registry.tell(worker, events.PodDeleted(worker.state.plan.grace_ns, skip_drain=True))
 
     async def run(self) -> None:
-        """Ends the grace period that follows each restore of the cluster from a backup. Never returns."""
+        """Runs the timers of `RestoreGracePeriod`, which start and stop the delayed pods. Never returns."""
         await self._restore_grace.run(self._start_assigned, self._sync_network, self._stop_unlisted)
 
     async def _sync_network(self) -> None:
@@ -197,7 +205,8 @@ class UpdateHandler:
                 # The cluster's store was restored from a backup, `age_ms` ago.
                 case "restored":
                     self._restore_grace.begin(order.object.restored.age_ms / 1000)
-                # The master omits the pods from its snapshot, because it knows that the node's are current.
+                # The master knows that the node's pods are up to date, and sends this marker instead of them.
+                # So every pod on the node counts as listed.
                 case "keeps_pods" if self._initial is not None:
                     self._initial.pods.update(self._registry.uids())
                 case "service":
@@ -224,6 +233,7 @@ class UpdateHandler:
                 if order.token:
                     uid = order.object.pod.metadata.uid
                     if self._registry.get(uid) is None:
+                        # Caches the token until the pod's worker asks for it.
                         self._context.tokens.offer(uid, order.token)
                 await self._update_pod(order.object.pod, order.removed)
         if initial is not None:
@@ -234,7 +244,8 @@ class UpdateHandler:
 
     async def fail_unroutable_pods(self) -> None:
         """Fails the pods whose IP addresses are no longer routable, so that controllers replace them."""
-        # Until the agent knows whether the node has a pod network, every address would seem stale.
+        # A node either gives pods their own IPs, or runs them in the host's network. Until the agent knows
+        # which, every pod IP would seem stale.
         if not self._network.is_mode_known:
             return
         for worker in self._registry:
@@ -262,8 +273,8 @@ class UpdateHandler:
 
     async def _finish_snapshot(self, initial: _InitialSnapshot) -> None:
         """Stops the pods that are missing from a complete snapshot, then starts the snapshot's new pods."""
-        # Ended pods may be kept in a compact ("packed") form, without a worker. The unlisted ones need their
-        # workers back to be removed.
+        # To save memory, the registry replaces the workers of ended pods with compressed ("packed") records.
+        # This recreates the workers of the unlisted ones, so that the loop below removes these pods too.
         self._registry.unpack(except_uids=initial.pods)
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
@@ -289,8 +300,8 @@ class UpdateHandler:
         worker = self._registry.add_mirror(pod.metadata.uid, mirrored_hash(pod))
         if worker is not None and not pod.metadata.HasField("deletionTimestamp"):
             return
-        # The mirror pod was deleted, or the static pod's file is gone. This report makes the master remove
-        # the mirror pod. A static pod that still runs then gets a new one.
+        # The mirror pod is being deleted, or the static pod's file is gone. `finished` tells the master to
+        # remove the mirror pod from the API. A static pod that still runs then gets a new one.
         meta = pod.metadata
         self._report(wire.PodReport(namespace=meta.namespace, name=meta.name, uid=meta.uid, finished=True))
 

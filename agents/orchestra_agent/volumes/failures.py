@@ -1,4 +1,4 @@
-"""The error that the agent's volume code raises when it cannot set up a volume, and its text for Events."""
+"""The error that the node agent raises when it cannot set up a pod's volume, and its text for Events."""
 
 from orchestra.base.errors import OrchestraError
 

@@ -1,8 +1,8 @@
 """Checks the prerequisites for rootless containers: user namespaces, subordinate IDs and slirp4netns.
 
 With them, a node's agent that does not run as root can give containers several user IDs and their own
-network. The agent, `orchestra up` and `orchestra doctor` call the checks. Each `why_no_...` function returns
-a message with the problem and its remedy, or "" if there is no problem.
+network. The agent calls the checks, and so do `orchestra up`, which starts a local cluster, and `orchestra
+doctor`. Each `why_no_...` function returns a message with the problem and its remedy, or "" if there is none.
 
 Source: subuid(5), newuidmap(1), slirp4netns(1).
 """
@@ -23,11 +23,11 @@ _IDS_END = (1 << 32) - 1
 # The defaults of useradd: the first subordinate ID, and the size of a user's range.
 _SUBORDINATE_ID_MIN = 100_000
 _SUBORDINATE_ID_COUNT = 65_536
-# The text that is written to /proc/PID/uid_map must fit into one memory page.
+# The most ranges that are used for one user, because the kernel limits /proc/PID/uid_map to one memory page.
 _RANGES_MAX: Final = 100
-# Part of two messages of the agent: "the agent's pods (or images) are older than its subordinate ids". They
-# were created before its user got those IDs, and keep the agent from using them. `orchestra up` looks for the
-# message about images in the Node's conditions.
+# The node agent cannot use subordinate IDs while it has pods or images that were set up without them. Its
+# error then begins "the agent's pods" or "the agent's images", followed by this text. `orchestra up` searches
+# the Node's conditions for it.
 PREDATE_IDS_MESSAGE: Final = "are older than its subordinate ids"
 
 
@@ -83,7 +83,8 @@ def find_program(name: str) -> str:
 def why_no_namespaces() -> str:
     """Checks whether AppArmor restricts user namespaces, as on Ubuntu 24.04.
 
-    A profile may exempt a program, so the message is only a possible cause of a failure.
+    An AppArmor profile can lift the restriction for one program, which this does not detect. So a message
+    does not prove that creating a user namespace will fail.
     """
     if _read(_APPARMOR).strip() != "1":
         return ""
@@ -112,7 +113,7 @@ def why_no_ids() -> str:
 
 
 def why_no_network() -> str:
-    """Checks that a network namespace of this user can have Services (nft) and egress (slirp4netns)."""
+    """Checks what a rootless pod network needs: nft to route Service IPs, and slirp4netns for egress."""
     if why := _missing_programs_message(_NETWORK_PROGRAMS):
         return why
     if not os.path.exists(_TUN):
@@ -123,7 +124,7 @@ def why_no_network() -> str:
 
 
 def is_problem_fixed(message: str) -> bool:
-    """Whether `message` contains an earlier result of a `why_no_...` check, and that problem is gone now."""
+    """Whether `message` quotes a problem that a `why_no_...` function once returned, but no longer does."""
     # Each message of the checks contains one of these.
     markers = (" has no range in ", " missing: ", " may not open ", "AppArmor")
     if not any(marker in message for marker in markers):

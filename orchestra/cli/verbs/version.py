@@ -56,14 +56,14 @@ def _version_fields(version: str, python: str, platform_name: str) -> dict[str, 
 
 COMMANDS = (
     Command(
-        "version",
-        "Print the client's and the server's version.",
-        "[options]",
-        (
+        name="version",
+        summary="Print the client's and the server's version.",
+        usage="[options]",
+        flags=(
             Flag("client", "Print only the client's version, without asking a master.", type="bool"),
-            Flag("output", "The output format: json or yaml.", "o"),
+            Flag("output", "The output format: json or yaml.", short="o"),
         ),
-        "orchestra version\norchestra version --client -o json",
-        _version,
+        examples="orchestra version\norchestra version --client -o json",
+        run=_version,
     ),
 )

@@ -1,12 +1,11 @@
 """A standalone program that tests whether hosts reach each other's ports.
 
-`orchestra fleet up`, which launches a cluster on remote hosts, sends its source to each host over SSH. So it
-imports nothing of Orchestra, and must run on Python 3.6. It is run in three steps: "listen" on the target
-hosts, "dial" on the source hosts, and "stop" on the targets.
+`orchestra fleet up`, which launches a cluster on remote hosts, sends this file to each host over SSH. So the
+file imports nothing of Orchestra, and must run on Python 3.6. It is run in three steps: "listen" on the
+target hosts, "dial" on the source hosts, and "stop" on the targets.
 
 Its arguments are the step, a token that identifies the host's listener, and the step's input as JSON. It
-prints the step's result as JSON. A slow listener does not change the result, because the kernel accepts
-connections and queues datagrams for it.
+prints the step's result as JSON.
 """
 
 import contextlib
@@ -63,7 +62,10 @@ def listen(token: str, ports: "list[tuple[str, int]]") -> "list[bool]":
 
 
 def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -> None:
-    """Answers datagrams until the step "stop" connects, and then reports to it whether any has arrived."""
+    """Answers UDP probes until the step "stop" connects, and then tells it whether a probe has arrived.
+
+    TCP sockets need no handling: the kernel completes their handshakes without an `accept` call.
+    """
     has_received = False
     deadline = time.monotonic() + _LISTENER_SECONDS_MAX
     watched = [each for each in sockets if each.type == socket.SOCK_DGRAM] + [control]
@@ -77,8 +79,8 @@ def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -
             data, sender = ready.recvfrom(256)
             if data == token.encode():
                 has_received = True
-                # The reply only lets the sender finish early. Even if it is lost, the step "stop" reports
-                # that a datagram has arrived.
+                # The reply stops the sender's retries. If it is lost, the step "stop" still reports that the
+                # probe has arrived.
                 with contextlib.suppress(OSError):
                     ready.sendto(b"!", sender)
 

@@ -24,9 +24,10 @@ from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.nodes.reboots import Reboot
 from orchestra.pb import agent_v1_pb2 as agent
 
-# A new leader counts every master as alive until Raft has checked its quorum a few times, which takes at most
-# this long.
+# Right after an election, Raft still reports every master as alive. Within this time, it has noticed which
+# masters do not respond.
 _LIVENESS_DELAY_SECONDS = 10.0
+_NODE_AUTOSCALER_TASK_NAME = "node-demand"
 
 
 def start_maintenance(
@@ -52,6 +53,7 @@ def start_maintenance(
         # A session is `synced` once the agent has applied its initial snapshot of the cluster's state. Until
         # then nothing is sent, which is harmless because the reboot controller repeats the request.
         if session is not None and session.synced:
+            # `id` lets the agent ignore a repeated request. `boot_id` is the node's from before the reboot.
             session.outbox.send(
                 agent.MasterMessage(reboot=agent.Reboot(id=reboot.id, boot_id=reboot.boot_id))
             )
@@ -74,5 +76,4 @@ def start_maintenance(
             module = await import_in_thread("orchestra.master.leader.node_autoscaler")
             await module.create_node_autoscaler(backend, autoscaler_settings, plane).run()
 
-        # "node-demand" is also the name under which the node autoscaler records Events and writes objects.
-        supervisor.start("node-demand", run_node_autoscaler)
+        supervisor.start(_NODE_AUTOSCALER_TASK_NAME, run_node_autoscaler)

@@ -3,12 +3,11 @@
 The controller in `admission_policy_status.py` writes the result to the policy's `status.typeChecking`. A type
 error is only a warning, because at run time `object` has no static type.
 
-A "form" (a `Resource`) is a kind in one API group and version. A `Registry` has all forms that the API
-serves.
+A "form" (the class `Resource`) stands for one GroupVersionKind, such as apps/v1 Deployment. A `Registry` has
+all forms that the API serves.
 
-The CEL types are derived from JSON schemas. For a built-in kind, these are built from its protobuf class,
-`form.message`, whose fields `schema_of` lists. A field's `shape` is the type of its JSON value, and its
-`schema` is set only if that value is an object with fields of its own.
+The CEL types are derived from JSON schemas. For a built-in kind, this module builds the schema from the
+kind's protobuf class, `form.message`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,7 +34,7 @@ _CHARACTERS_MAX: Final = 256 << 10
 _MESSAGE: Final = "$message"
 _STRING: Final = {"type": "string"}
 _TIME: Final = {"type": "string", "format": "date-time"}
-# The schema of a value whose shape is not in the table below. It is used because its CEL type is dyn.
+# The fallback for the table below. Any value is allowed, because CEL gives an int-or-string the type `dyn`.
 _DYN_SCHEMA: Final = {"x-kubernetes-int-or-string": True}
 _SCHEMA_BY_SHAPE: Final[Mapping[Shape, Json]] = {
     **dict.fromkeys((Shape.STRING, Shape.ENUM, Shape.DURATION), _STRING),
@@ -80,7 +79,7 @@ def type_check(
     for form in forms:
         # This declares the variables that every expression has, such as `object`, `oldObject` and `params`.
         declarations = declare_variables(params_type, _type_of(form))
-        # Consuming the generator adds the policy's own `variables` to the declarations.
+        # This generator adds the types of the policy's spec.variables to `declarations` as it is consumed.
         list(compile_variables(source.variables, declarations))
         # AUTHORIZER_VARIABLES declares Kubernetes' variable `authorizer`.
         environments.append(
@@ -108,8 +107,8 @@ def type_check(
 
 
 def _type_of(form: Resource) -> CelType:
-    # `form.stored` is the form's kind, in the version in which its objects are stored. The form of a custom
-    # kind is a `CustomVersion` of `objects.custom`, whose `props()` returns its OpenAPI schema.
+    # `form.stored` describes the kind independently of the form's version. If a CustomResourceDefinition
+    # defines the kind, the form has a method `props()`, which returns that version's openAPIV3Schema.
     is_built_in = form.stored.is_built_in
     schema = (
         _expand_message({_MESSAGE: form.message})
@@ -123,6 +122,7 @@ def _type_of(form: Resource) -> CelType:
         "metadata": {_MESSAGE: meta.ObjectMeta},
     }
     whole = {"type": "object", "properties": properties}
+    # `resolve` is applied to each nested schema before it is read, and so replaces the placeholders.
     return type_of_schema(whole, name=form.kind, resolve=_expand_message) or DYN
 
 
@@ -136,6 +136,11 @@ def _expand_message(schema: Json) -> Json:
 
 
 def _field_schema(field: Field) -> Json:
+    """Returns the JSON schema of a protobuf field, as `schema_of` describes it.
+
+    `field.shape` is the type of its value, such as a string or a timestamp. `field.schema` is None unless
+    that value is a nested object with fields of its own.
+    """
     value = (
         _SCHEMA_BY_SHAPE.get(field.shape, _DYN_SCHEMA)
         if field.schema is None

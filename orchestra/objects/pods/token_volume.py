@@ -1,10 +1,13 @@
 """The projected volume `kube-api-access-…`, which gives a pod's containers their ServiceAccount's token.
 
 Admission adds this *token volume* to new pods, as in Kubernetes. But the masters (API servers) remove it from
-the copy of the pod that they send to the agent (Orchestra's kubelet), which writes the same files into a
-plain folder instead. A projected volume would delay the pod's start until a master is reachable and the
-ConfigMap kube-root-ca.crt exists. The folder also works on nodes that run containers without a mount
-namespace: there, an environment variable has the folder's path.
+the copy of the pod that they send to the node agent (Orchestra's kubelet). The agent instead writes the
+token, the CA certificates and the namespace into a directory for the pod. There are two reasons:
+
+- A projected volume would delay the pod's start until a master is reachable and the ConfigMap
+  kube-root-ca.crt exists.
+- On some nodes, Orchestra runs containers as plain processes, for which it cannot mount volumes. They get the
+  directory's path in an environment variable.
 
 Loops run over slices (`[:]`), which is faster than over protobuf's repeated fields.
 Source: Kubernetes, "Managing Service Accounts".
@@ -32,7 +35,7 @@ def _default_source() -> core.VolumeSource:
     sources = result.projected.sources
     token = sources.add().serviceAccountToken
     token.path = service_account_files.TOKEN
-    # Kubernetes' admission plugin uses this odd lifetime.
+    # The same value as in Kubernetes' ServiceAccount admission plugin.
     token.expirationSeconds = 3607
     authorities = sources.add().configMap
     authorities.localObjectReference.name = ROOT_CA
@@ -117,7 +120,7 @@ def removable_volume_name(spec: core.PodSpec) -> str:
 def for_agent(pod: core.Pod) -> core.Pod:
     """Returns the pod to send to its agent: if possible, a copy without the token volume and its mounts.
 
-    The copy has automountServiceAccountToken set instead.
+    The copy has automountServiceAccountToken: true, which tells the agent to provide the token's files.
     """
     name = removable_volume_name(pod.spec)
     if not name:

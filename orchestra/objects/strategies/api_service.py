@@ -21,9 +21,9 @@ APIService = apiregistration.APIService
 class ApiServiceStrategy(Strategy[APIService]):
     """The strategy for APIServices."""
 
-    # These two apply to writes through the REST API, and not to those through Orchestra's own gRPC API. An
-    # update must have a resourceVersion, and a write of the status changes no labels or other metadata.
+    # Orchestra has a Kubernetes REST API and its own gRPC API. Only the REST API enforces the next two rules.
     update_requires_resource_version = True
+    # A write to the status subresource cannot change any field of the metadata.
     metadata_writable_via_status = ()
     # The generic check of metadata.name only requires a valid URL path segment. `validate` below requires
     # the form VERSION.GROUP.
@@ -33,7 +33,7 @@ class ApiServiceStrategy(Strategy[APIService]):
     docs = API_SERVICE_DOCS
 
     def set_defaults(self, obj: APIService) -> None:
-        # An APIService refers to its Service as a webhook's clientConfig does, with the same default port.
+        # Defaults spec.service.port to 443.
         set_client_defaults(obj.spec)
 
     def prepare_create(self, obj: APIService, now_ns: int) -> None:
@@ -48,9 +48,9 @@ class ApiServiceStrategy(Strategy[APIService]):
 
     def validate(self, errors: FieldErrors, obj: APIService) -> None:
         spec = obj.spec
-        # An invalid version or group can have any length, so the message shows only 320 characters of this.
         name = f"{spec.version}.{spec.group}"
         if obj.metadata.name != name:
+            # `name` is truncated in the message, because an invalid version or group can have any length.
             errors.invalid(
                 "metadata.name", obj.metadata.name, f'must be `spec.version+"."+spec.group`: "{name[:320]}"'
             )

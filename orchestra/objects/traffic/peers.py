@@ -1,9 +1,11 @@
 """The endpoints of connections as NetworkPolicies see them: pods, nodes, and addresses outside the cluster.
 
-In Orchestra, the ingress proxy and the DNS server are not pods, but run on every node. So that policies can
-select them anyway, they count as pods in kube-system with the labels PROXY_LABELS and DNS_LABELS.
+In Orchestra, the ingress proxy (which serves Ingresses) and the cluster's DNS server run on every node, and
+have no pod IPs. So that policies can select them anyway, they count as pods in kube-system with the labels
+PROXY_LABELS and DNS_LABELS.
 
-Both the compilation of policies for the nodes and their evaluation for one connection use this module.
+`compiling.py` uses this module to turn policies into rules for the nodes, and `verdicts.py` to tell whether
+they allow a given connection.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -33,10 +35,11 @@ class Role(StrEnum):
     """The type of a connection's endpoint."""
 
     POD = "pod"
-    # A node's ingress proxy. Selectors match it only as a source.
+    # A node's ingress proxy. It counts as a pod only for connections that it opens. Connections to it count
+    # as connections to its node.
     PROXY = "proxy"
-    # A node's DNS server: port 53 at the first host address of the node's pod range, which is its pods'
-    # gateway. Selectors match it only as a destination.
+    # A node's DNS server, at the first host address of the node's pod CIDR, such as 10.244.1.1. It counts as
+    # a pod only for connections to its port 53. Its other traffic counts as the node's.
     DNS = "dns"
     # Anything else in a node's own network namespace, such as a pod with hostNetwork.
     NODE = "node"
@@ -90,6 +93,7 @@ def canonical_address(address: str) -> str:
 def named_ports(pod: core.Pod) -> dict[PortName, int]:
     """Returns the named ports of a pod's containers and sidecars. The first one of a name counts."""
     found: dict[PortName, int] = {}
+    # "Long-running" excludes the init containers that are not sidecars.
     for port in long_running_ports(pod.spec):
         if port.name:
             found.setdefault((port.protocol or "TCP", port.name), port.containerPort)
@@ -124,7 +128,10 @@ def host_endpoint(node: core.Node) -> TrafficEndpoint:
 
 
 def proxy_and_dns_endpoints(node: core.Node) -> Iterator[TrafficEndpoint]:
-    """Yields the endpoints of a node's proxy and DNS server, running or not, if the node has a pod range."""
+    """Yields the endpoints of a node's proxy and DNS server, or nothing if the node has no pod CIDR.
+
+    It does not check whether the two are running.
+    """
     name = node.metadata.name
     ranges = [ip_network(each, strict=False) for each in node.spec.podCIDRs]
     # In each pod range, the DNS server has the first host address and the proxy has the last address. A range

@@ -1,6 +1,7 @@
 """Finds the names of the NetworkPolicies that select a pod, without evaluating their rules.
 
-The scheduler uses it to keep a pod that any policy selects off the nodes that cannot enforce policies.
+Not every Orchestra node can enforce NetworkPolicies. The scheduler uses this module to keep a pod that a
+policy selects off such nodes.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,8 +17,8 @@ class PolicySelections:
     def __init__(self, policies: Iterable[networking.NetworkPolicy] = ()) -> None:
         # The pod selector of each policy, by the policy's (namespace, name).
         self._selectors: dict[tuple[str, str], Selector] = {}
-        # Stores each key with its namespace and selector. `candidates` returns the keys whose selectors may
-        # match a pod, so each still has to be tested.
+        # Narrows down the policies to test: its `candidates` returns the (namespace, name) of each policy
+        # that may select a pod with the given namespace and labels.
         self._index = SelectorIndex[tuple[str, str]]()
         for policy in policies:
             self.policy_changed(None, policy)
@@ -29,11 +30,11 @@ class PolicySelections:
         if old is not None:
             key = old.metadata.namespace, old.metadata.name
             del self._selectors[key]
-            self._index.remove(key, key[0])
+            self._index.remove(key, old.metadata.namespace)
         if new is not None:
             key = new.metadata.namespace, new.metadata.name
             self._selectors[key] = selector_from(new.spec.podSelector)
-            self._index.add(key, key[0], self._selectors[key])
+            self._index.add(key, new.metadata.namespace, self._selectors[key])
 
     def policy_names(self, pod: core.Pod) -> Iterator[str]:
         """Yields the names of the policies that select a pod. No policy selects a pod with hostNetwork."""

@@ -23,7 +23,7 @@ _key = attrgetter("key")
 
 
 class _KeyLog:
-    """A log of keys in revision order, which can count those in a key range that came after a revision."""
+    """A log of (key, revision) entries in revision order, for counting the recent ones in a key range."""
 
     __slots__ = ("_blocks", "_keys", "_revisions")
 
@@ -57,7 +57,7 @@ class _KeyLog:
         return in_blocks + len([other for other in unsorted if key <= other < range_end])
 
     def drop(self, revision: int) -> None:
-        """Drops the full blocks that contain no key after a revision."""
+        """Drops the full blocks in which all entries are at or before a revision."""
         count = bisect_right(self._revisions, revision) // _BLOCK_KEYS
         del self._keys[: count * _BLOCK_KEYS], self._revisions[: count * _BLOCK_KEYS], self._blocks[:count]
 
@@ -108,7 +108,10 @@ class RevisionIndex:
         self._deleted.drop(revision)
 
     def version_at(self, key: bytes, revision: int, current: KeyValue | None) -> KeyValue | None:
-        """Returns a key's record at a revision, or None if it did not exist. `current` is its newest."""
+        """Returns a key's record as it was at a revision, or None if the key did not exist then.
+
+        `current` is the key's record now, which is returned if the key has not changed since.
+        """
         changes = self._by_key.get(key, ())
         position = bisect_right(changes, revision, key=_mod_revision)
         return changes[position].prev_kv if position < len(changes) else current
@@ -120,12 +123,13 @@ class RevisionIndex:
     def range_at(
         self, revision: int, key: bytes, range_end: bytes, current: Iterable[KeyValue]
     ) -> Iterator[KeyValue]:
-        """Yields a range's keys as they were at a revision, ascending. `current` are its keys now."""
+        """Yields a range's records as they were at a revision, by key. `current` has its records now."""
+        # Keys that have been deleted since are missing from `current`, so merge in their deletion records.
         if self._tombstones.count(key, range_end):
             current = merge(current, self._tombstones.scan(key, range_end), key=_key)
         for kv in current:
             if kv.mod_revision > revision:
-                if (old := self.version_at(kv.key, revision, None)) is not None:
+                if (old := self.version_at(kv.key, revision, current=None)) is not None:
                     yield old
             elif kv.version:
                 yield kv

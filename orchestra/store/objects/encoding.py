@@ -5,12 +5,12 @@ object to a client without decoding it, `with_revision` inserts the revision int
 (Appending a second `metadata` field would be simpler, and protobuf merges the two. But some clients, such as
 protobuf.js, keep only the last one and lose the name.)
 
-In stored and decoded objects, metadata.managedFields is "packed": compressed to save space (see
-`orchestra.objects.ownership.packing`). Encoded metadata is packed if its last byte is MARK. Clients must get
-Kubernetes' uncompressed form: `expanded` converts encoded metadata to it, and the re-exported function
-`with_expanded_fields` converts a decoded object.
+In stored and decoded objects, metadata.managedFields is "packed", that is, compressed to save space (see
+`orchestra.objects.ownership.packing`). Serialized metadata then ends with the byte MARK, and otherwise never
+does. Clients must get Kubernetes' uncompressed form: `expanded` takes and returns serialized metadata, and
+the re-exported `with_expanded_fields` does the same for a decoded object.
 
-Of a `Kind`, `message` is the protobuf class, and `prefix` is the beginning of its objects' store keys.
+`kind.message` is a kind's protobuf class, and `kind.prefix` is the common prefix of its objects' store keys.
 """
 
 from collections import OrderedDict
@@ -85,8 +85,8 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed
     metadata = value[start:end]
     if value[end - 1] == MARK and not packed:
         metadata = expanded(metadata)
-    # The field goes at the end of the metadata, where it overrides a resourceVersion that another program may
-    # have stored.
+    # Protobuf keeps the last occurrence of a field. So this also works if the stored metadata does have a
+    # resourceVersion, because something other than Orchestra wrote it.
     return b"".join((_METADATA, varint(len(metadata) + len(field)), metadata, field, value[end:]))
 
 
@@ -110,6 +110,7 @@ def name_only(kind: Kind[ObjectT], key: bytes) -> ObjectT:
 def _unreadable_error(kind: Kind, key: bytes) -> UnreadableObject:
     obj = name_only(kind, key)
     metadata = obj.metadata
+    # Secrets are encrypted at rest, so the likely cause for an unreadable one is a failed decryption.
     cause = "does not decrypt" if kind is SECRET else "is damaged"
     where = f" -n {metadata.namespace}" if metadata.namespace else ""
     error = UnreadableObject(
@@ -181,7 +182,7 @@ class ObjectDecoder:
         return obj
 
     def remember(self, obj: ObjectT, key: bytes, size: int, revision: int) -> ObjectT:
-        """Caches an object that was just written, so that watches need not decode it."""
+        """Caches a just-written object of `size` encoded bytes, so that watches need not decode it."""
         obj.metadata.resourceVersion = str(revision)
         self._add_to_cache((key, revision), obj, size)
         return obj

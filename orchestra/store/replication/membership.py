@@ -28,12 +28,14 @@ class MemberInfo:
     name: str
     # The HOST:PORT addresses at which the other members reach it.
     peer_addresses: Sequence[str] = ()
-    # The addresses of its API and, if it serves that, of etcd's API. It publishes them when it starts.
+    # The address of its Orchestra API, and that of its optional etcd-compatible API ("" if it has none). It
+    # publishes both when it starts.
     api_address: str = ""
     etcd_address: str = ""
-    # Whether it has ever run. If so it may have voted, and must never start again with an empty disk.
+    # Whether it has ever run. If so, it must never start with an empty disk: it would forget its Raft votes.
     started: bool = False
-    # Both flags below are True while the member's promotion is not committed yet; see `decode_membership`.
+    # Normally exactly one of these is True. `decode_membership` can set both for a learner whose promotion to
+    # voter is in the log, but not yet committed.
     is_learner: bool = False
     is_voter: bool = True
 
@@ -43,7 +45,7 @@ Membership = tuple[MemberInfo, ...]
 
 @dataclass(frozen=True, slots=True)
 class MembershipChange:
-    """The ids and the context of a new configuration, which are passed to Raft's `change_membership`."""
+    """The ids and the context of the configuration that the leader is to propose to Raft."""
 
     voters: frozenset[int]
     learners: frozenset[int]
@@ -91,7 +93,7 @@ class InvalidMember(MembershipRefused):
 
 
 class CannotLead(MembershipRefused):
-    """The member that is to take over the leadership is unknown, is not a voter, or lacks too much log."""
+    """The member that is to take over the leadership is unknown, is no voter, or its log is far behind."""
 
 
 # The errors by class name. The leader sends these names to other members, so they must not change.
@@ -157,9 +159,10 @@ def decode_membership(configuration: Configuration, *, committed: Configuration 
     """
     learners = configuration.learners
     if committed is not None:
-        # During a membership change (joint consensus), `outgoing` has the voters from before the change, and
-        # `all_voters` has both the old and the new ones.
-        learners |= configuration.all_voters - (committed.outgoing or committed.voters)
+        # While the voters change (Raft's joint consensus), `outgoing` has the old voters, and `all_voters`
+        # both the old and the new ones. At other times `outgoing` is empty.
+        committed_voters = committed.outgoing or committed.voters
+        learners |= configuration.all_voters - committed_voters
     infos = {member.id: member for member in pb.Membership.FromString(configuration.context).members}
     return tuple(
         decode_member(
@@ -177,7 +180,8 @@ def addresses_of_peers(configuration: Configuration, own_id: int) -> dict[int, S
     return {member.id: tuple(member.peer_addresses) for member in members if member.id != own_id}
 
 
-# Plans. In each, `active` has the ids of the leader and of its responsive followers with working disks.
+# The `plan_*` functions. Their argument `active` has the ids of the leader and of those followers that have
+# responded recently and whose disks accept writes.
 
 
 def plan_add(

@@ -1,6 +1,6 @@
 """The settings of a member of the store's Raft group, which are passed to `Member.open`.
 
-Masters run with the defaults; tests use smaller values.
+Each master (control-plane server) is one member. Masters run with the defaults; tests use smaller values.
 """
 
 from dataclasses import field
@@ -17,7 +17,8 @@ class MemberSettings:
     # The size of one file of the write-ahead log.
     segment_bytes: int = SEGMENT_BYTES
     # A snapshot is taken when the log has grown by this many bytes, or this many entries, since the last one.
-    # A snapshot writes the whole store, so for a large store both thresholds grow with the snapshot's size.
+    # These are minimums. If the last snapshot was large, higher thresholds are computed from its size, so
+    # that a large store is written out less often.
     snapshot_log_bytes: int = 64 * 1024 * 1024
     snapshot_log_entries: int = 100_000
     # How many past revisions the store keeps.
@@ -38,7 +39,7 @@ class MemberSettings:
     # is slightly behind can catch up without a snapshot.
     snapshot_catch_up_entries: int = 5000
     snapshot_catch_up_bytes: int = 4 * 1024 * 1024
-    # Up to this size, older entries also stay in memory while a follower still lacks them.
+    # While a follower still needs older entries, they stay in memory too, up to this total size.
     snapshot_catch_up_bytes_max: int = 32 * 1024 * 1024
     # Limits the size of the entries in one append message from the leader.
     append_bytes_max: int = 512 * 1024

@@ -1,6 +1,7 @@
 """Reads the tar stream of a container image's layer as Go's archive/tar does.
 
-It supports the V7, ustar, star, pax and GNU formats. A *fragment* is a region of a sparse file that has data.
+It supports the V7, ustar, pax and GNU formats, and that of the archiver `star`. A *fragment* is a region of a
+sparse file that has data.
 
 `unpacking.py` uses it. There is no I/O here. Python's tarfile is not safe for untrusted archives: it reads
 extended headers of any size into memory, and keeps every entry.
@@ -17,17 +18,17 @@ from orchestra_agent.images.puller.limits import HEADER_BYTES_MAX, LayerRejected
 
 # The values of a header's type flag, each one byte.
 FILE, HARD_LINK, SYMLINK, CHARACTER_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO = b"0123456"
-_OLD_FILE, _CONTIGUOUS_FILE, _SPARSE_FILE, _PAX, _LONG_PATH, _LONG_TARGET = b"\x007SxLK"
+_OLD_FILE: Final = 0
+_CONTIGUOUS_FILE, _SPARSE_FILE, _PAX, _LONG_PATH, _LONG_TARGET = b"7SxLK"
 _BLOCK_BYTES: Final = 512
 _ZERO_BLOCK: Final = bytes(_BLOCK_BYTES)
-# `_parse_header` names the fields.
+# The layout of a header block. For the names of its fields, see the `unpack` call in `_parse_header`.
 _HEADER: Final = struct.Struct("100s8s8s8s12s12s8sB100s8s64x8s8s155s8x4s")
 _GNU_MAGIC: Final = b"ustar  \0"
 # Prefixes of the keys of pax records.
 _XATTR: Final = b"SCHILY.xattr."
 _SPARSE: Final = b"GNU.sparse."
-# The caller limits how many entries an archive may have, to bound the work of reading it. This many pax
-# records or fragments count as one entry towards that limit.
+# `TarReader` calls `count_work` once more for every so many pax records or fragments of an entry.
 _RECORDS_PER_ENTRY: Final = 16
 _DISK_BLOCK_BYTES: Final = 4096
 
@@ -63,8 +64,9 @@ class TarEntry(NamedTuple):
 class TarReader:
     """Iterates over the entries of an archive that arrives in `pieces`, none of which may be empty.
 
-    `count_work` lets the caller limit the work: it is called for each entry, and again whenever extended
-    headers or fragments have cost about as much as an entry. Raises: LayerRejected.
+    The caller limits the CPU time for a malicious archive by counting the calls of `count_work`, and raising
+    an error from it. It is called once for each entry, and several more times for an entry with many extended
+    headers, pax records or fragments. Raises: LayerRejected.
     """
 
     def __init__(self, pieces: Iterator[bytes], count_work: Callable[[], None]) -> None:
@@ -130,7 +132,7 @@ class TarReader:
 
     def _read_extension(self, size: int) -> bytes:
         """Reads `size` bytes of the current entry's extended headers, and skips the padding after them."""
-        # An entry's first extended header is included in the `_count_work` call for the entry itself.
+        # One extended header for an entry is normal. Only the further ones count as extra work.
         if self._header_bytes:
             self._count_work()
         self._header_bytes += _BLOCK_BYTES + size
@@ -139,6 +141,7 @@ class TarReader:
         data = self._read(size + -size % _BLOCK_BYTES)
         if len(data) < size:
             raise ValueError
+        # Each pax record, and each number of a sparse map in format 1.0, ends with a newline.
         for _ in range(data.count(b"\n") // _RECORDS_PER_ENTRY):
             self._count_work()
         return data[:size]
@@ -253,8 +256,9 @@ def _until_nul(field: bytes) -> bytes:
 
 def _parse_number(field: bytes) -> int:
     if field[0] & 0x80:
-        # GNU tar writes large and negative numbers in base 256, marked by the highest bit. The next bit is
-        # the sign. In a positive number the marker must be cancelled out.
+        # GNU tar writes large and negative numbers in binary, and sets the highest bit to say so. The next
+        # bit is the sign. `from_bytes` gives the highest bit a negative weight, so for a positive number that
+        # weight is added back.
         number = int.from_bytes(field, signed=True)
         is_negative = field[0] & 0x40
         return number if is_negative else number + (0x80 << 8 * (len(field) - 1))
@@ -271,7 +275,7 @@ def _parse_header(block: bytes) -> TarEntry:
     checksum_error = (
         sum(block.translate(None, b"\0")) - sum(checksum) + 8 * ord(" ") - _parse_number(checksum)
     )
-    # Some old programs add the bytes up as signed numbers.
+    # Some old programs add the bytes up as signed numbers, so their sum is 256 lower for each byte above 127.
     if checksum_error and checksum_error != 256 * sum(byte >> 7 for byte in block):
         raise ValueError
     prefix, atime = _prefix_and_atime(magic, tail, trailer)
@@ -298,7 +302,8 @@ def _parse_header(block: bytes) -> TarEntry:
 def _prefix_and_atime(magic: bytes, tail: bytes, trailer: bytes) -> tuple[bytes, int]:
     """Returns the path prefix and the access time in seconds. Each format stores them differently.
 
-    `tail` is the 155-byte field in which ustar stores the prefix. `trailer` is the header's last 4 bytes.
+    `tail` is the header's 155-byte field in which the ustar format stores the directory part of a long path.
+    `trailer` is the last 4 bytes of the 512-byte header.
     """
     # The star format has the trailer "tar", and a shorter prefix that is followed by the access time.
     if magic.startswith(b"ustar\0"):

@@ -1,13 +1,12 @@
 """Serves `orchestra attach` and `kubectl attach`: connects a client to a running container.
 
 `dispatcher.py` calls `attach`. The output is read from the container's log file, so several clients can
-attach, and a slow client delays no other. While a client is attached, the spawner (the container runtime)
-writes even partial lines to the log at once. The input goes to the container's stdin or terminal.
+attach, and a slow client delays no other. The log is written by the spawner, the process that starts
+containers. While a client is attached, it writes even partial lines at once. The input goes to the
+container's stdin or terminal.
 
-A `PodWorker` runs one pod. The variable `container` is a container's name in the pod's manifest, and `name`
-is its name in the runtime. `state.is_active` is true while the container is starting, running or stopping. A
-`StreamCall` is the gRPC stream to the client. Its `receive` starts a task that passes each incoming message
-to a function.
+A `PodWorker` runs one pod. A `StreamCall` is the gRPC stream to the client. Its `receive` starts a task that
+passes each incoming message to a function.
 """
 
 import contextlib
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
 
 
-# A client that detaches at the end of its input still gets output for this long, such as the answer to its
+# When the end of a client's input detaches it, it still gets output for this long, such as the answer to its
 # last line. containerd detaches at once.
 _LINGER_S = 0.25
 
@@ -39,15 +38,22 @@ _LINGER_S = 0.25
 class _Input:
     """One client's input to a container. With stdinOnce, the container's stdin is closed when the input ends.
 
-    With `detach_at_end`, the client is detached when its input ends, unless that closes the container's
-    stdin. Source: containerd's ContainerIO.Attach.
+    `detach_at_end` means that EOF on the client's input also ends its output, while the container keeps
+    running. It has no effect if the container has stdinOnce and no terminal: the container then gets the EOF,
+    and the client stays attached. Source: containerd's ContainerIO.Attach.
     """
 
     def __init__(
-        self, runtime: Runtime, name: str, target: AsyncFile, spec: core.Container, *, detach_at_end: bool
+        self,
+        runtime: Runtime,
+        runtime_name: str,
+        target: AsyncFile,
+        spec: core.Container,
+        *,
+        detach_at_end: bool,
     ) -> None:
         self._runtime = runtime
-        self._name = name
+        self._runtime_name = runtime_name
         self._target = target
         # Writes the client's messages to `target`, which is the container's pipe or terminal.
         self._stdin = Stdin(target, tty=spec.tty)
@@ -69,6 +75,7 @@ class _Input:
             self._detach_at = min(self._detach_at, time.monotonic() + _LINGER_S)
         elif message.end and self._once:
             if self._tty:
+                # On a terminal, `Stdin` sends the end of the input as Ctrl-D.
                 await self._stdin.write(message)
             else:
                 await self.close()
@@ -78,7 +85,7 @@ class _Input:
         self._target.close()
         if self._once and not self._tty:
             with contextlib.suppress(RuntimeFailure):
-                await self._runtime.close_stdin(self._name)
+                await self._runtime.close_stdin(self._runtime_name)
 
 
 async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
@@ -90,13 +97,15 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     options = request.attach
     container = request.container
     state = worker.state.container(container)
-    # `state.run` numbers the container's starts from 1, and is 0 before the first. With `from_start`, the
-    # client also wants the output since the container's latest start.
+    # `state.is_active` is true while the container is starting, running or stopping. `state.run` numbers its
+    # starts from 1, and is 0 before the first. With `from_start`, the client also wants the output since the
+    # container's latest start.
     if state is None or state.is_active or not (options.from_start and state.run):
-        name = running_container_name(worker, container)
+        # The name by which the container runtime knows this run of the container.
+        runtime_name = running_container_name(worker, container)
     else:
         # `orchestra run --attach` for a container that has ended already. The client gets its whole log.
-        name = ""
+        runtime_name = ""
     spec = worker.runner.manifest_of(container)
     if options.stdin and not (spec.stdin or spec.tty):
         raise OrchestraError(f"container {container} takes no input: its manifest has to say stdin: true")
@@ -118,12 +127,14 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     query = LogQuery(follow=True, tail_lines=-1 if options.from_start else 0)
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
-        # The first chunk is empty, and reading it fixes the log position to start from. That must happen
-        # before attaching makes the spawner write partial lines, so that none is missed.
+        # `read_records` opens the log when it is first advanced, and yields an empty chunk. Do that before
+        # attaching, so that the partial lines that the spawner then writes are not missed.
         await anext(chunks)
-        fd = await _input_of(runtime, name)
+        fd = await _input_of(runtime, runtime_name)
         if fd >= 0:
-            client_input = _Input(runtime, name, AsyncFile(fd), spec, detach_at_end=options.detach_at_end)
+            client_input = _Input(
+                runtime, runtime_name, AsyncFile(fd), spec, detach_at_end=options.detach_at_end
+            )
         try:
             # The first message tells the client that the stream is open.
             await call.send(opened=True)
@@ -131,7 +142,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
                 if spec.tty:
                     _redraw(fd, options.size)
                 call.receive(client_input.write)
-            async for records, _ in chunks:
+            async for records, _log_position in chunks:
                 stdout, stderr = split_streams(records)
                 if stdout:
                     await call.send(data=stdout)
@@ -152,10 +163,10 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
             return
 
 
-async def _input_of(runtime: Runtime, name: str) -> int:
+async def _input_of(runtime: Runtime, runtime_name: str) -> int:
     """Returns a file descriptor for the container's input; -1 if it takes no input, or has ended."""
     try:
-        return await runtime.attach(name) if name else -1
+        return await runtime.attach(runtime_name) if runtime_name else -1
     except RuntimeLost:
         # The spawner itself has ended, and every container with it.
         raise

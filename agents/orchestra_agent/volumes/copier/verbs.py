@@ -1,24 +1,26 @@
 """Runs one `CopyCommand` on the directory of a PersistentVolume, in a child process of the node agent.
 
-The control plane moves, replicates, snapshots and backs up volumes by sending sequences of these commands.
-A `VolumeHome` manages the folders in the volume's directory, which the commands name. The "data folder" has
-the live data that pods mount, and the others have copies and snapshots. The verbs are:
+Orchestra's built-in volumes are directories on nodes. Its control plane moves, replicates, snapshots and
+backs them up by sending sequences of these commands. A volume's directory (a `VolumeHome`) has subfolders,
+which a command names in its fields `source`, `target` and `folders`. The "data folder" has the live data that
+pods mount, and the others have copies and snapshots. The verbs are:
 
-    SEND, RECEIVE   the two ends of a transfer of the folder `source` to another node
-    COPY            both ends on this node
+    SEND, RECEIVE   send the folder `source` to another node, and receive a folder from one
+    COPY            run a SEND and its RECEIVE on this node
     EXPORT, IMPORT  send a folder to a backup, and receive it from one
-    INSTALL         make `source` the data folder, and rename the old one to `target`. A retry of a
-                    finished INSTALL, which has the same id in `task`, changes nothing.
+    INSTALL         make `source` the data folder, and rename the old one to `target`. The field `task` is an
+                    idempotency key: repeating a finished INSTALL changes nothing.
     RETIRE          rename the data folder to `target`
     REMOVE          remove `folders`
-    CHECK, LOOK     fail if the data folder is missing, or report whether it exists
+    CHECK           fail if the data folder is missing
+    LOOK            report whether the data folder exists
 
 A transfer is a stream of messages called "frames". It is received into a folder called the "draft", which
 then becomes the command's `target`. `home.hashes` is the file with a folder's cached block hashes, by which a
 transfer skips unchanged blocks.
 
-A `CopyResult` has two flags. `kept` tells whether a folder exists after the command: `target` for INSTALL,
-RETIRE and REMOVE, and the data folder for LOOK. `removed` tells whether REMOVE found anything to remove.
+Despite its name, the flag `CopyResult.kept` only means "the folder exists". LOOK reports it for the data
+folder. INSTALL, RETIRE and REMOVE report it for `target`, after they have run.
 """
 
 import contextlib
@@ -58,11 +60,12 @@ def run_command(
             case CopyCommand.SEND:
                 return _send(command, home, frames, pause)
             case CopyCommand.EXPORT:
-                # A backup stores the sender's frames. No receiver answers them, so `recording` simulates the
-                # answers. On IMPORT no sender reads the receiver's answers, so `replaying` drops them.
+                # A backup is a recording of the sender's frames. There is no receiver, so this stream fakes
+                # the replies of a receiver whose folder is empty.
                 return _send(command, home, frames.recording(), pause)
             case CopyCommand.IMPORT:
                 home.drop_draft()
+                # The frames come from a backup. There is no sender, so this stream discards the replies.
                 _receive(command, home, frames.replaying())
             case CopyCommand.COPY:
                 return _copy(command, home, pause)
@@ -73,9 +76,9 @@ def run_command(
             case CopyCommand.RECEIVE:
                 _receive(command, home, frames)
             case CopyCommand.REMOVE:
-                removed = home.remove(command.folders)
+                any_folder_existed = home.remove(command.folders)
                 kept = bool(command.target) and home.folder(command.target).exists()
-                return CopyResult(kept=kept, removed=removed)
+                return CopyResult(kept=kept, removed=any_folder_existed)
             case CopyCommand.CHECK:
                 # Raises an error if the folder is missing.
                 home.existing(DATA_FOLDER)
@@ -104,7 +107,7 @@ def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> Non
         raise
     if command.target:
         home.commit_draft(command.target)
-    # The sender compares this checksum of the copy with its own.
+    # The last frame has the checksum of the copy, which the sender compares with its own.
     frames.send(end=checksum)
 
 

@@ -57,12 +57,13 @@ def provide_host_path(source: core.HostPathVolumeSource) -> Path:
 def check_visible(path: Path, spawner_root: str) -> None:
     """Checks that containers will see the same folder at a path of the node as the agent does.
 
-    A rootless agent's containers get their mounts from the mount namespace of the spawner (their parent
-    process). That namespace may lack a disk that was mounted after its creation, and containers would then
-    write to the disk's empty mount point instead. The containers of a root agent get the agent's own mounts.
+    Containers are started by a helper process, the spawner. Under a rootless agent, they inherit the mounts
+    of the spawner's mount namespace. That namespace may lack a disk that was mounted after its creation. Data
+    meant for that disk would then land on the parent file system. The containers of a root agent get the
+    agent's own mounts.
 
-    `spawner_root` is a path prefix: at `spawner_root + "/data"`, the agent sees the spawner's /data. It is ""
-    if the spawner has no mount namespace of its own.
+    `spawner_root` is the path at which the agent sees the "/" of that namespace, such as /proc/self/fd/7. It
+    is "" if the spawner has no mount namespace of its own.
 
     Raises: VolumeFailure, OSError.
     """
@@ -94,6 +95,7 @@ def check_shared(path: Path) -> None:
     for mount in mounts:
         # The `tags` are the optional fields of a line of /proc/self/mountinfo.
         if mount.id == number and not any(tag.startswith("shared:") for tag in mount.tags):
+            # `printable` escapes the bytes of the mount point's path that are not valid UTF-8.
             point = mountinfo.printable(mount.point)
             raise VolumeFailure(
                 f'path "{path}" is mounted on "{point}" but it is not a shared mount: '

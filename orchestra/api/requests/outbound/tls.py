@@ -1,9 +1,9 @@
 """TLS for the API server's calls to webhooks and aggregated API servers.
 
-`pools.py` calls it for each new connection. A server with a caBundle is verified after the handshake by the
-rules of Go's crypto/x509, so that Orchestra accepts the same certificates as kube-apiserver. Without a
-caBundle, OpenSSL verifies it against the system's CAs. Neither happens if the server's `skips_verification`
-is set, which is the `insecureSkipTLSVerify` of an APIService.
+`pools.py`, which keeps the connections to these servers, calls it for each new one. A server with a caBundle
+is verified after the handshake by the rules of Go's crypto/x509, so that Orchestra accepts the same
+certificates as kube-apiserver. Without a caBundle, OpenSSL verifies it against the system's CAs. Neither
+happens if the server's `skips_verification` is set, which is the `insecureSkipTLSVerify` of an APIService.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ from orchestra.store.objects.extension_client import ExtensionServer, FailureCau
 class TlsClient:
     """The TLS client for one webhook or aggregated API server.
 
-    `client_certificate` has the certificate and the key with which Orchestra authenticates to that server.
+    `client_certificate` has the PEM certificate and key that Orchestra presents to that server (mutual TLS).
     """
 
     def __init__(self, server: ExtensionServer, client_certificate: Tls | None) -> None:
@@ -43,11 +43,11 @@ class TlsClient:
         if verifies_ca_bundle and not self._trusted:
             self._trusted = await asyncio.to_thread(read_bundle, server.ca_bundle)
             if not self._trusted:
+                # `bundle_problem` describes why the PEM data has no certificate, or returns "".
                 why = bundle_problem(server.ca_bundle) or "no valid certificate authority data seen"
                 raise RemoteError(FailureCause.CERTIFICATE, f"unable to load root certificates: {why}")
-        context = await asyncio.to_thread(
-            _context, not server.ca_bundle and not server.skips_verification, self._client_certificate
-        )
+        trusts_system = not server.ca_bundle and not server.skips_verification
+        context = await asyncio.to_thread(_context, trusts_system, self._client_certificate)
         try:
             secured = TlsTunnel(stream, context, server.host.removesuffix("."))
             await secured.handshake()

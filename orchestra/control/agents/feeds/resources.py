@@ -1,9 +1,10 @@
 """Sends agents the NodeResources update, and records the free disk space that they report.
 
-An agent is the daemon on each node, like the kubelet. NodeResources has two parts: the node's extended
-resources, by which the agent admits pods, and the folders in which StorageClasses keep their volumes. The
-agent measures the file systems of these folders, and of its *data directory*, where it keeps its own files.
-The results go to the `CapacityTracker`, with which the scheduler places volumes.
+An agent is the daemon on each node, like the kubelet. NodeResources has two parts. The first is the node's
+extended resources: the agent rejects pods that request more of them. The second is a list of folders.
+Orchestra's built-in provisioner creates each volume as a directory on a node, below a folder that the
+StorageClass can name in a parameter. The agent measures the file systems of these folders, and of its *data
+directory*, where it keeps its own files. The scheduler reads the results from the `CapacityTracker`.
 
 A *feed* is a class that keeps agents up to date on one subject. `hub.AgentHub`, which serves the connections
 of all agents, owns this one. A *session* is the gRPC stream of one agent, which begins with a `Register`
@@ -36,8 +37,8 @@ class ResourceFeed:
         self.capacity = capacity
         self._nodes = informers.of(NODE)
         self._classes = informers.of(STORAGE_CLASS)
-        # The folders that StorageClasses name, without the default one (VOLUMES_FOLDER) in the data
-        # directory.
+        # The folders that agents are asked to measure. The default folder for volumes (VOLUMES_FOLDER) is
+        # left out, because it lies in the data directory, which agents always measure.
         self._folders: list[str] = []
         self._unsubscribe: list[Callable[[], None]] = []
 
@@ -57,9 +58,10 @@ class ResourceFeed:
         """Records the free space of a newly connected agent, and queues its NodeResources."""
         if session.follows_resources:
             self.capacity.record_free_bytes(session.node, register.disk_free_bytes)
-            # The tracker assumes unlimited space on a node for which it has no folder sizes at all. Recording
-            # {} makes it assume no space until the agent's first report. Earlier measurements are kept.
-            self.capacity.record_folder_sizes(session.node, self.capacity.folder_sizes(session.node) or {})
+            # The tracker treats folder sizes of None as unlimited space, and {} as no space. So record {}
+            # until the agent's first report, unless there are measurements from an earlier session.
+            known_sizes = self.capacity.folder_sizes(session.node)
+            self.capacity.record_folder_sizes(session.node, known_sizes or {})
             self._send(session)
 
     def record_heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
@@ -78,9 +80,10 @@ class ResourceFeed:
         )
 
     def _encode_update(self, node: str) -> bytes:
-        resources = agent.NodeResources(
-            extended=_extended_resources(self._nodes.get("", node)), folders=self._folders
-        )
+        # Nodes have no namespace, hence the "".
+        extended = _extended_resources(self._nodes.get("", node))
+        resources = agent.NodeResources(extended=extended, folders=self._folders)
+        # `OrderedObject` is the payload of an update, with one field for each type of payload.
         order = agent.Order(object=agent.OrderedObject(node_resources=resources))
         return agent.Orders(orders=[order]).SerializeToString()
 
@@ -98,8 +101,8 @@ class ResourceFeed:
             self._send(self._sessions.get(new.metadata.name))
 
     def _class_changed(self, old: storage.StorageClass | None, new: storage.StorageClass | None) -> None:
-        # `checked_folder` returns the folder in which a class keeps its volumes. It returns None if the class
-        # has a provisioner other than orchestra.dev/local, or has turned off the check for free disk space.
+        # `checked_folder` returns the folder whose disk must have room for a class's new volumes. It returns
+        # None if the class does not use the built-in provisioner, or has turned off the check for free space.
         checked = set(map(volumes.checked_folder, self._classes.list()))
         folders = sorted(each for each in checked if each is not None and each != volumes.VOLUMES_FOLDER)
         if folders != self._folders:

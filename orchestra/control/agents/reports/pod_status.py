@@ -11,7 +11,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import AGENT_CONDITIONS
 from orchestra.pb import core, meta
 
-# Fields that the API and the scheduler write; kept when the agent leaves them out.
+# The API server and the scheduler set these fields. If a report lacks one, its stored value is kept.
 _KEPT_FIELDS: Final = ("qosClass", "nominatedNodeName")
 # Temporary conditions that only the agent sets. They are removed when its report lacks them.
 _TEMPORARY_CONDITIONS: Final = ("PodResizePending", "PodResizeInProgress")
@@ -35,7 +35,8 @@ def merged_status(
     for field in _KEPT_FIELDS:
         if not new.HasField(field) and old.HasField(field):
             setattr(new, field, getattr(old, field))
-    # These name the ResourceClaims that the node may read, so the node itself must not change them.
+    # A node is authorized to read the ResourceClaims that its pods' statuses name. So the next two fields
+    # always keep their stored values, even empty ones. Otherwise a node could give itself access to others.
     if new.resourceClaimStatuses or old.resourceClaimStatuses:
         del new.resourceClaimStatuses[:]
         new.resourceClaimStatuses.extend(old.resourceClaimStatuses)
@@ -46,7 +47,10 @@ def merged_status(
 
 
 def _keep_times(old: core.PodStatus, new: core.PodStatus) -> None:
-    """Copies the stored start and end times into `new`, so that they survive a change of the node's clock."""
+    """Copies the stored start and end times into `new`.
+
+    The agent may report other times for the same containers after the node's clock has been adjusted.
+    """
     if old.HasField("startTime"):
         new.startTime.CopyFrom(old.startTime)
     if not (before := _containers(old)):
@@ -81,7 +85,7 @@ def _containers(status: core.PodStatus) -> list[core.ContainerStatus]:
 
 
 def _scheduled_condition(stored: core.PodCondition | None, generation: int) -> core.PodCondition:
-    """Returns the PodScheduled condition for a pod whose node has observed this generation.
+    """Returns a true PodScheduled condition. `generation` is the report's status.observedGeneration.
 
     As with a kubelet, a pod gets the condition even if its manifest names the node, bypassing the scheduler.
     """

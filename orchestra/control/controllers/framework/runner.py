@@ -64,13 +64,15 @@ class AnyController(Protocol):
 class Controller(Generic[K]):
     """Runs `workers` tasks on the queue of a `Reconciler`.
 
-    A slow admission webhook must not block all workers. So a worker whose write waits for one is replaced by
-    a new task, and exits after its current key. This is not done if `workers` is 1, so that the reconciles of
-    such a controller never overlap.
+    Slow admission webhooks must not block all workers. When a worker's API write has to wait for a webhook,
+    `run_workers` starts another worker. The waiting one finishes its reconcile and then exits. This is not
+    done if `workers` is 1, so that the reconciles of such a controller never overlap.
 
     If `run` crashes, the manager calls it again. The queue survives that, and each `run` reconciles every key
-    of `all_keys()`. `cooldown_ns` returns the minimum cooldown after a successful reconcile. That minimum is
-    ignored if the reconcile's result has `requeue_after_ns=0`.
+    of the reconciler's `all_keys()`.
+
+    After a successful reconcile, the cooldown is the larger of `cooldown_ns()` and the `cooldown_ns` in the
+    reconciler's result. If that result asks for an immediate requeue, only its own cooldown applies.
     """
 
     def __init__(
@@ -86,10 +88,10 @@ class Controller(Generic[K]):
         self._is_prepared = False
 
     def pause(self) -> None:
-        """Makes the queue collect keys in a low-priority backlog until `run`, while another master leads.
+        """Makes the queue give a low priority to the keys that are added before `run` starts the workers.
 
-        That master handles the same changes, so most of these keys need no work. Keys that are added once the
-        workers run are reconciled before the backlog.
+        A standby master calls this. The leader has already reconciled most of these keys, so after a takeover
+        newer keys are reconciled first.
         """
         self.queue.pause()
 

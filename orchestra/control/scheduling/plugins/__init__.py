@@ -2,5 +2,5 @@
 
 Plugins do no I/O and read no clock.
 
-A new plugin is a class that implements one of the interfaces in `contract`, and a line in `registry`.
+To add a plugin, implement one of the interfaces in `contract.py`, and list an instance in `registry.py`.
 """

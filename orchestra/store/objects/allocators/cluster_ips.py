@@ -1,12 +1,11 @@
 """Allocates cluster IPs to Services, for the admission plugin that runs when a Service is written.
 
 Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns
-"reservations", which create and delete these objects in the transaction that writes the Service. The first
-argument of a `ReservationSet` has the objects to create, and the second the operations that delete objects.
+"reservations", which create and delete these objects in the transaction that writes the Service.
 
-Addresses come from the ServiceCIDRs. The one named `kubernetes` (the constant KUBERNETES) also records the
-cluster's other ranges, such as the pod CIDRs, and `ranges_of` reads them from it. An address is "held" if it
-is allocated to the Service already, and so needs no new reservation.
+Addresses come from the ServiceCIDRs. In Orchestra, the one named `kubernetes` (the constant KUBERNETES) also
+has annotations with the cluster's other ranges, such as the pod CIDRs. A Service "holds" an address that is
+allocated to it already, and so needs no new reservation.
 
 A `GuardedStore` is the etcd-like key-value store, with a deadline on each call. A kind's `prefix` begins the
 keys of all its objects there.
@@ -84,8 +83,8 @@ def _allocation_fields(spec: core.ServiceSpec) -> tuple[object, ...]:
 class ClusterIpAllocator:
     """Chooses the cluster IPs of Services, and builds the reservations for their IPAddress objects.
 
-    It allocates nothing until the ServiceCIDR `kubernetes` exists. `prepare_create` returns a new IPAddress
-    with its uid and creationTimestamp.
+    It allocates nothing until the ServiceCIDR `kubernetes` exists. The callback `prepare_create` takes an
+    IPAddress that is about to be created, and returns it with a uid and a creationTimestamp.
     """
 
     def __init__(
@@ -103,7 +102,7 @@ class ClusterIpAllocator:
     async def plan(
         self, new: core.Service, old: core.Service | None, *, strict: bool = False
     ) -> ReservationSet:
-        """Sets the IP families and addresses of `new`, a private copy. Returns the reservations to commit.
+        """Sets the IP families and addresses of `new` in place. Returns the reservations to commit.
 
         With `strict`, which the REST API sets, it refuses a requested address outside of the service ranges,
         as Kubernetes does. Orchestra's own gRPC API does not set it, and so accepts such an address.
@@ -111,6 +110,7 @@ class ClusterIpAllocator:
         """
         if old is not None and _allocation_fields(new.spec) == _allocation_fields(old.spec):
             return NO_RESERVATIONS
+        # `addresses_of` returns a Service's cluster IPs. A headless Service has none.
         held = rules.addresses_of(old)
         taken = []
         cidrs = {} if new.spec.type == "ExternalName" else await service_cidrs(self._store, self._decoder)
@@ -135,12 +135,14 @@ class ClusterIpAllocator:
                 raise invalid(SERVICE.kind, new.metadata.name, errors.violations)
             taken = await self._assign_addresses(new, held, ranges, networks)
         kept = rules.addresses_of(new)
-        return ReservationSet(taken, await self.release(new, (each for each in held if each not in kept)))
+        released = await self.release(new, (each for each in held if each not in kept))
+        return ReservationSet(acquired=taken, released=released)
 
     async def repair(self, service: core.Service) -> ReservationSet:
         """Like `plan`, for a stored Service that lacks its addresses or their IPAddress objects.
 
-        An address that the Service cannot keep is replaced.
+        An address is replaced if its IPAddress object has another owner, or if it has no such object and is
+        not allowed as a cluster IP.
         """
         cidrs = await service_cidrs(self._store, self._decoder)
         spec = service.spec
@@ -163,7 +165,7 @@ class ClusterIpAllocator:
         # No user is there to correct a stored Service, so errors are ignored. It gets the IP families for
         # which the cluster has a range.
         rules.set_families(FieldErrors(), service, networks)
-        return ReservationSet(await self._assign_addresses(service, held, ranges, networks))
+        return ReservationSet(acquired=await self._assign_addresses(service, held, ranges, networks))
 
     async def release(self, service: core.Service, addresses: Iterable[str]) -> list[Op]:
         """Returns the operations that delete the addresses' IPAddress objects, if the Service owns them."""
@@ -213,13 +215,13 @@ class ClusterIpAllocator:
     async def _pick_free_address(
         self, service: core.Service, networks: Sequence[Network], reserved: str
     ) -> str:
-        """Returns an address that seems to be free; the transaction makes sure.
+        """Returns an address that is free now. The write's transaction fails if it is taken by then.
 
         reserved: the address of the Service `kubernetes`, which is never chosen.
         """
         for network in self._rng.choices(networks, [each.num_addresses for each in networks], k=PROBES):
-            # Each range has two bands (KEP-3070). The first is for dynamic allocation, and the second is kept
-            # for Services that name their address, unless the first is full.
+            # KEP-3070 splits a range into two bands, given here as ranges of offsets. Band 0 is for dynamic
+            # allocation. Band 1 is left to Services that specify their cluster IP, until band 0 is full.
             band = rules.allocation_bands(network)[0]
             address = str(network[self._rng.randrange(band.start, band.stop)])
             found = await self._store.range(Range(_key(address), count_only=True, serializable=True))

@@ -1,8 +1,7 @@
 """An index of the keys of pods by their node, so that listing one node's pods does not read all pods.
 
-`lister.py` uses it for lists with the field selector `spec.nodeName`. The pods of a DaemonSet often list the
-pods of their own node. Without the index, starting them would cost the number of nodes times the number of
-pods.
+`lister.py` uses it for lists with the field selector `spec.nodeName`. A DaemonSet's pod often makes such a
+list request when it starts. Without the index, each of these requests, one per node, would read all pods.
 
 The key-value store has etcd's data model and calls. `GuardedStore` wraps it to add a deadline to each call,
 and `as_api_errors` converts its errors to those of the API.
@@ -54,15 +53,15 @@ class NodeIndex:
         self._store = store
         # The start and the end of the range of keys under which all pods are stored.
         self._range = Filter(POD).keys()
-        # Cuts an encoded pod down to its node name, so that the rest is not decoded.
+        # A function that takes a serialized pod, and returns a serialized pod with only spec.nodeName.
         self._make_excerpt = excerpter(core.Pod, frozenset({tuple(NODE_FIELD.split("."))}))
         self._lock = asyncio.Lock()
         self._keys: dict[str, set[bytes]] = {}
         self._nodes: dict[bytes, str] = {}
         # The index has all changes up to this revision. It is 0 until the index is built.
         self._revision = 0
-        # If `_apply_changes` or `_read_all` was cancelled, it may have applied some later changes, up to this
-        # revision. The index is consistent again only once it has all changes up to there.
+        # The newest revision from which any change may have been applied. It is above `_revision` if an
+        # update of the index was cancelled halfway. The next update must then go at least this far.
         self._partial_revision = 0
         self._building: asyncio.Task[None] | None = None
 
@@ -75,17 +74,19 @@ class NodeIndex:
             return None
         known = self._revision
         start, end = self._range
-        # This read gets the store's current revision. Before the index is built, it also counts all pods.
-        # Afterwards the count is not needed, so an empty range end limits the read to the one key `start`.
-        found = await self._store.range(Range(start, b"" if known else end, count_only=True))
+        # This read gets the store's current revision. If the index is not built yet, it also counts the pods,
+        # to decide whether to build it in the background. An empty range end reads only the one key `start`.
+        range_end = b"" if known else end
+        found = await self._store.range(Range(start, range_end, count_only=True))
         if found.count > INLINE_BUILD_PODS_MAX:
+            # The empty context keeps the task from inheriting the context variables of this request.
             self._building = self._building or asyncio.create_task(
                 self._build(), name="node-index", context=contextvars.Context()
             )
             return None
         async with self._lock:
             if found.revision < known:
-                # An external etcd was restored from a backup.
+                # The revision went back, as when the store is an etcd cluster that was restored from backup.
                 self._revision = self._partial_revision = 0
             if not (
                 self._revision and await self._apply_changes(max(found.revision, self._partial_revision))
@@ -121,8 +122,8 @@ class NodeIndex:
                     return False
                 self._partial_revision = max(self._partial_revision, batch.revision)
                 for event in batch.events:
-                    # Lets other tasks run once this event loop iteration's time budget is spent.
-                    # `for_response` selects the budget for API responses instead of that for background work.
+                    # Yields to the event loop if too much time was spent in this iteration of it. Work for
+                    # which an API client waits (`for_response`) has a time limit apart from background work.
                     await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
                         self._remove(event.kv.key)

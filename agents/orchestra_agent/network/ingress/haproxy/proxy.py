@@ -7,9 +7,9 @@ from users. It then updates the running HAProxy through its runtime API, or relo
 writes the files from which HAProxy would start again.
 
 The "state" (`ProxyState`) models what those files and the running HAProxy contain. A plan identifies each
-backend by its "backend key", a hash of its settings. `ProxyState.slots` maps that key to the `backend`
-section that serves it in the running configuration. A running HAProxy cannot add sections, so each
-configuration has unused "spare" ones, which new backends can take without a reload.
+backend by its "backend key", a hash of its settings. A running HAProxy cannot add `backend` sections, so each
+configuration has unused "spare" ones, which new backends can take without a reload. A section's name is thus
+not derived from the key: `ProxyState.slots` maps each backend key to the section that it has been assigned.
 
 A `Pem` is a certificate with its private key, and a `Version` is HAProxy's major and minor version.
 
@@ -72,8 +72,8 @@ class HAProxyController:
         self._accepted: set[str] = set()
         # The ones that it has rejected, each with HAProxy's reason.
         self._rejected: dict[str, str] = {}
-        # By backend key: the (namespace, Service, port) of each backend whose Service can scale to zero,
-        # including backends that have lost their routes.
+        # By backend key: the (namespace, Service, port) of each backend whose Service can scale to zero. An
+        # entry stays as long as HAProxy has the backend, even if no routing rule refers to it any more.
         self._scale_to_zero_ports: dict[str, ServicePort] = {}
 
     def command(self) -> list[str]:
@@ -89,8 +89,8 @@ class HAProxyController:
         When it returns, new requests are routed by the new configuration. It must also be called before
         HAProxy's first start.
 
-        Returns the reason for each routing rule or certificate that was left out. The key is the rule's
-        `source` or the certificate's `name`, as `routes_v1.proto` defines them.
+        Returns the reason for each routing rule or certificate that was left out. The key names the object
+        that it came from: KIND/NAMESPACE/NAME for a rule, and NAMESPACE/SECRET for a certificate.
         Raises: ProxyError, OSError.
         """
         # Copy the mappings, because threads read them while the caller may change its own.
@@ -100,7 +100,6 @@ class HAProxyController:
             dict(desired.certificates),
             dict(desired.endpoints),
         )
-        # `desired.sources` are the addresses from which the proxy connects to endpoints.
         desired = DesiredConfig(*tables, desired.sources, desired.scale_to_zero_ports)
         async with self._lock:
             await self._load()
@@ -133,7 +132,10 @@ class HAProxyController:
                 return False
 
     async def is_using(self, endpoints: frozenset[Address]) -> bool:
-        """Whether the newest worker has a request at one of these endpoints. Raises: ProxyError, OSError."""
+        """Whether HAProxy's newest worker process has an open request to one of these endpoints.
+
+        Raises: ProxyError, OSError.
+        """
         return not endpoints.isdisjoint(await self._runtime_api.busy_endpoints())
 
     async def counters(self) -> RequestCounters | None:
@@ -143,8 +145,9 @@ class HAProxyController:
         slots = self._state.slots if self._state else {}
         names = {slots[key].name: port for key, port in self._scale_to_zero_ports.items() if key in slots}
         counted = await self._runtime_api.requests()
-        # A reload between `requests` and `old_workers` makes the counts wrong. That is harmless, because the
-        # caller treats every Service as in use when the number of reloads has changed.
+        # Old workers are the processes from before a reload, which are finishing their requests. If HAProxy
+        # reloads right now, `counted` is outdated. That is harmless, because the caller treats every Service
+        # as in use when `reloads` has changed.
         reloads, old_worker_endpoints = await self._runtime_api.old_workers()
         requests: dict[ServicePort, tuple[int, int]] = {}
         for name, port in names.items():
@@ -163,13 +166,14 @@ class HAProxyController:
     async def _checked_plan(self, desired: DesiredConfig, *, check_certificates: bool) -> ProxyPlan:
         """Returns a plan without the snippets, and optionally the certificates, that HAProxy rejects.
 
-        It repeats the check, because leaving out one certificate can bring another into use.
+        It plans and checks until nothing is rejected, because a host whose certificate is left out may fall
+        back to another certificate, which has not been checked yet.
         """
         while True:
             plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected)
-            # MIN_SPARE_BACKENDS is keyed by the configuration lines of the spare sections. These lines have
-            # no text from users, so they need no check.
-            snippets = plan.snippets - self._accepted - MIN_SPARE_BACKENDS.keys()
+            # The spare sections' own configuration lines have no text from users, so they need no check.
+            spare_section_snippets = MIN_SPARE_BACKENDS.keys()
+            snippets = plan.snippets - self._accepted - spare_section_snippets
             pems = [
                 pem for pem in plan.pems.values() if check_certificates and pem.digest not in self._accepted
             ]
@@ -215,7 +219,8 @@ class HAProxyController:
         try:
             await self._reload_if_stale()
         except ProxyError:
-            # "changing" is the stamp of a worker whose update through the runtime API was interrupted.
+            # While a worker is updated through the runtime API, its stamp is the word "changing". It stays
+            # so if that update is interrupted.
             if state is not None and await self._runtime_api.stamp() in (stamp, "changing"):
                 await self._write(stamp, state, pems)
             raise
