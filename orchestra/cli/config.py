@@ -1,8 +1,9 @@
 """Determines the server, the namespace and the credentials of a command.
 
 Flags take precedence over environment variables, and those over the current context in Orchestra's
-configuration file (its equivalent of a kubeconfig). Inside a pod, the files of the mounted service account
-come last; `pod_file` reads one of them. `main.py` calls `resolve_settings` for every command line.
+configuration file (its equivalent of a kubeconfig). Inside a pod, the last fallback is the files of the
+mounted service account, to which Orchestra adds one with the server's address. `pod_file` returns the text of
+such a file, or "" outside a pod. `main.py` calls `resolve_settings` for every command line.
 """
 
 import os
@@ -76,9 +77,9 @@ def resolve_settings(
 def credentials_of(options: Any, server: str) -> Credentials:
     """Returns the credentials for a server, with the overrides from `options`, the parsed flags.
 
-    With --context, they come from that context. Otherwise they come from a context that has one of the
-    addresses in `server`, or else from the current context; if that context has none, from a pod's service
-    account. Without --context, variables such as ORCHESTRA_TOKEN override them. Raises: OrchestraError.
+    With --context, the credentials are those of that context. Otherwise `find_credentials` prefers a context
+    whose server matches `server`, falls back on a pod's service account, and applies environment variables
+    such as ORCHESTRA_TOKEN. Raises: OrchestraError.
     """
     found = (
         credentials_of_context(load_config().contexts[options.context])

@@ -1,14 +1,13 @@
-"""The agent's on-disk copy of its pods, their ConfigMaps and Secrets, the Services, and the node's network.
+"""The node agent's on-disk copy of its pods, their ConfigMaps and Secrets, Services, and network settings.
 
-A node that boots without a master starts from this copy; `persistence.py` restores it and keeps it current.
-To limit the wear of SD cards, a file is written only when its content has changed, and fields that change
-often, such as readiness, are left out. Writes are atomic. The folder has mode 0700, because it contains
-Secrets. The Secrets are encrypted too, with a key that is kept elsewhere in the agent's data directory, which
-is the folder's parent.
+A node that boots while no master (control plane server) is reachable starts its pods from this copy.
+`persistence.py` restores the copy and keeps it current. To limit the wear of SD cards, a file is written only
+when its content has changed, and fields that change often, such as readiness, are left out. Writes are
+atomic. The folder has mode 0700, because it contains Secrets. Those are also encrypted, with a key that
+`secret_encryption` finds under the folder's parent directory.
 
-Each pod has its own file. Most other files hold a group of objects, such as all Services and EndpointSlices,
-as a serialized `Orders`: the protobuf message in which a master (control plane server) sends objects to
-agents.
+Each pod has its own file. Most other files hold a group of objects, such as all Services and EndpointSlices.
+Their format is `Orders`, the protobuf message in which a master sends lists of objects to a node agent.
 """
 
 import asyncio
@@ -41,7 +40,7 @@ _LOOPBACK = "loopback"
 _VOLUMES = "volumes"
 _INGRESS = "proxy"
 _POLICIES = "policies"
-# These files may contain Secrets or TLS keys.
+# These files are encrypted whenever they contain a Secret or an ingress route, which may include a TLS key.
 _MAY_BE_ENCRYPTED = (_CONFIGS, _INGRESS)
 _POD_PREFIX = "pod-"
 _TEMPORARY_SUFFIX = ".tmp"
@@ -52,7 +51,7 @@ _RETRY_MS_MAX = 60_000
 
 
 class StoredState(NamedTuple):
-    """What an earlier agent has stored. A field is empty if its file is missing or damaged."""
+    """What the agent stored before it restarted. A field is empty if its file is missing or damaged."""
 
     # By uid, each with its last status.
     pods: dict[str, core.Pod]
@@ -68,12 +67,12 @@ class StoredState(NamedTuple):
     services: bytes = b""
     # The address ranges of the cluster and its nodes.
     network: bytes = b""
-    # On a node without a pod network, cluster IPs do not work, so each Service is served at a loopback
-    # address. These are the assigned addresses.
+    # The loopback address that is assigned to each Service. A node uses these instead of cluster IPs if it
+    # cannot give pods their own IP addresses, so that they share the node's network.
     loopback: bytes = b""
     # The PersistentVolumes and PersistentVolumeClaims.
     volumes: bytes = b""
-    # The routes and certificates of the ingress proxy.
+    # The routes and certificates of the node's reverse proxy for Ingresses and Gateways.
     ingress: bytes = b""
     # The NetworkPolicies. None if the file is damaged. Pods then wait to start until a master has sent the
     # policies again.
@@ -131,7 +130,7 @@ class NodeStateStore:
         self._written: dict[str, bytes] = {}
         # By file name: the queued content, a function that returns it, or None to delete the file.
         self._changed: dict[str, bytes | Callable[[], bytes] | None] = {}
-        # The names of the files in the current or latest write, which may not be in `_written` yet.
+        # The names of the files in the latest `flush`. While it runs, a new file is listed only here.
         self._last_batch: tuple[str, ...] = ()
         self._wake = asyncio.Event()
         self._writing = asyncio.Lock()
@@ -145,7 +144,7 @@ class NodeStateStore:
         pods: dict[str, core.Pod] = {}
         damaged: dict[str, str] = {}
         for name in self._disk.names(self._folder):
-            # These are damaged files that were moved aside earlier.
+            # SUFFIX marks a damaged file that an earlier `load` has moved aside.
             if name.endswith(SUFFIX):
                 continue
             try:
@@ -163,14 +162,14 @@ class NodeStateStore:
                     _validate(name, content)
             except (OSError, ValueError, DecodeError) as error:
                 why = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-                # `move_aside` appends SUFFIX to the file's name, and returns a message for the user.
+                # `move_aside` renames the file, and returns a message for the user.
                 damaged[name] = move_aside(self._folder / name, why)
             else:
                 self._written[name] = content
         stored_boot = self._written.get(_BOOT, b"").decode()
         if stored_boot != boot:
             self._write({_BOOT: boot.encode()})
-        # A damaged boot id is a sign of a power cut, and so of a reboot.
+        # If the file with the boot id is damaged, assume that a power cut damaged it, which implies a reboot.
         rebooted = _BOOT in damaged or (bool(stored_boot) and stored_boot != boot)
         address = self._written.get(_ADDRESS, b"").decode()
         return StoredState(

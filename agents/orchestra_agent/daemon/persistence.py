@@ -27,7 +27,7 @@ _SERVICES_INTERVAL_S: Final = 30.0
 class Persistence:
     """Connects the local store to the components whose state it holds.
 
-    Each of the store's `save_*` methods takes a component's `dump` function, and calls it when it writes.
+    A component's `dump` method serializes its state. The store calls it only when it writes the file.
 
     updates: starts and stops pods.
     configs: the ConfigMaps and Secrets that the node's pods use.
@@ -47,13 +47,15 @@ class Persistence:
 
     def start(self, stored: StoredState, supervisor: Supervisor) -> None:
         """Restores `stored`, then starts the tasks that store changes. `supervisor` runs these tasks."""
-        # The second argument explains why the stored pods' containers no longer run: the machine has
-        # rebooted, or their parent process (the spawner) has died.
-        self.updates.restore(stored.pods, REBOOTED if stored.rebooted else SPAWNER_LOST)
+        # The termination reason to record for the stored pods' containers: either the machine has rebooted,
+        # or the spawner, the process that starts containers, has died and taken them with it.
+        exit_reason = REBOOTED if stored.rebooted else SPAWNER_LOST
+        # This only remembers the pods and reserves their IP addresses. It starts none of them.
+        self.updates.restore(stored.pods, exit_reason)
         if stored.configs:
             self.configs.load(stored.configs)
         self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
-        # The volumes are stored as a serialized `Orders`, the message in which a master sends its updates.
+        # The volumes are stored as a master's update (the protobuf message `Orders`), and applied like one.
         self.volumes.handle(wire.Orders.FromString(stored.volumes))
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
         supervisor.start("store", self.store.run)
@@ -75,8 +77,8 @@ class Persistence:
     async def _start_without_master(self) -> None:
         """Starts the stored pods if no master has sent the node's pods within `master_wait_seconds`.
 
-        If a master is connected at that time, or has recently reported that another agent uses this node's
-        name, it waits that long again.
+        The wait is repeated as long as a master is connected, or the node's name is contested: a master has
+        reported within the last minute that another node agent is registered under the same name.
         """
         session = self.session
         while not session.synced.is_set():
@@ -84,7 +86,7 @@ class Persistence:
                 async with asyncio.timeout(self.master_wait_seconds):
                     await session.synced.wait()
             except TimeoutError:
-                # While another agent with this node's name may be alive, its pods must not run here too.
+                # If the name is contested, the other agent may be running these pods.
                 if not session.connected and not session.registration.is_name_contested:
                     self.updates.start_stored()
                     return

@@ -1,10 +1,10 @@
-"""Runs the two servers that the agent itself provides on a pod network.
+"""Runs the node agent's DNS server and LoadBalancer announcer, on nodes whose pods have their own addresses.
 
 The DNS server resolves the cluster's names at the node's gateway address, which is the node's own address in
 its pod CIDR. The announcer replies to ARP and NDP for the addresses of LoadBalancer Services. `NodeNetwork`
 creates and configures `NetworkServers`. The code of each server is imported only on nodes that need it.
 
-A *frontend* is an address and port that the node's nftables rules (`KernelServices`) translate to a target.
+A *frontend* is an address and port that the node's nftables rules (`KernelServices`) redirect with DNAT.
 A `NetworkLayout` is the node's network configuration, with an entry in `families` for each IP family. The
 `catalog` has the Services that the node knows, and DNS_SERVICE is the key of kube-system/kube-dns in it.
 """
@@ -35,9 +35,9 @@ if TYPE_CHECKING:
     from orchestra_agent.network.dns.server import DnsServer
     from orchestra_agent.network.load_balancer.announcer import Announcer
 
-# After a start, DNS queries wait up to this long for the control plane to send the Services. Those that the
-# agent saved to disk before it stopped may be outdated, and a client would believe a wrong NXDOMAIN. glibc's
-# own timeout is 5 s.
+# After the agent starts, DNS queries wait up to this long for the control plane to send the Services. Until
+# then the agent knows only the Services that it saved to disk, and might wrongly answer NXDOMAIN for a newer
+# one. The wait is shorter than glibc's DNS timeout of 5 s.
 _INITIAL_SYNC_WAIT_SECONDS: Final = 3.0
 
 
@@ -91,9 +91,8 @@ class NetworkServers:
         if service is not None and service.spec.type == "LoadBalancer":
             self._has_load_balancer.set()
         if key == DNS_SERVICE and self._dns_ports:
-            # The cluster IP of kube-dns may have changed, so the DNS server's frontends are computed again.
-            # DNS_SERVER is the key under which the rules store them, apart from the frontends of Services.
-            self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
+            # The cluster IP of kube-dns may have changed.
+            self._update_dns_frontends()
 
     async def configure(self, layout: NetworkLayout | None, cluster: wire.ClusterNetwork) -> None:
         """Moves the servers to the gateway address in `layout`, or stops them if the layout is None.
@@ -127,20 +126,24 @@ class NetworkServers:
             with sock:
                 ports[protocol] = sock.getsockname()[1]
         self._dns_ports = ports
-        self._rules.set_extra_frontends(DNS_SERVER, self._dns_frontends)
+        self._update_dns_frontends()
+
+    def _update_dns_frontends(self) -> None:
+        """Has the nftables rules call `_dns_frontends` again, and replace its earlier result."""
+        self._rules.set_extra_frontends(name=DNS_SERVER, provider=self._dns_frontends)
 
     async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
         """Returns duplicates of the DNS server's UDP and TCP sockets, which stay open elsewhere.
 
-        Normally the container runtime's process (the spawner) holds them, so that queries wait in them while
-        the agent restarts.
+        Normally the spawner, the separate process that starts containers, holds them open. So queries are
+        queued in the sockets, and not lost, while the agent restarts.
         """
         if not netns.pod_network.is_rootless:
             return await self._runtime.dns_sockets(host)
         # An agent that is not root has its pod network in a separate network namespace. The spawner is not in
-        # that namespace, so the agent holds the sockets itself. `in_pod_network` runs `bind` in there, and
-        # `bind` keeps the sockets in the given dict for the next call.
-        udp, tcp = netns.in_pod_network(dns_sockets.bind)(self._rootless_dns_sockets, host)
+        # that namespace, so the agent holds the sockets itself, and caches them in `_rootless_dns_sockets`.
+        bind_in_namespace = netns.in_pod_network(dns_sockets.bind)
+        udp, tcp = bind_in_namespace(self._rootless_dns_sockets, host)
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
     def _dns_frontends(self, layout: NetworkLayout) -> dict[NatFrontend, NatTarget]:

@@ -1,8 +1,9 @@
-"""Runs the timers of a pod's state machine on the event loop.
+"""Runs the timers of the state machine that starts, restarts and stops a pod's containers.
 
 The state machine does no I/O, so it requests a timer with the instruction `SetTimer`. The task that runs the
-pod (`worker.py`) passes that instruction here, and gets the event `TimerFired` back. Both name the timer's
-purpose (`timer`), its `container`, and the `run` of that container, a number that grows with each restart.
+pod (`worker.py`) passes that instruction here, and gets the event `TimerFired` back. `SetTimer` and
+`TimerFired` share three fields: `timer` is an enum for the purpose, such as a restart back-off or a grace
+period; `container` is a container's name; and `run` is a number that grows with each restart of it.
 """
 
 import asyncio

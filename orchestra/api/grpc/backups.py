@@ -6,8 +6,10 @@ volume's node exports. The command line calls the service to save and restore ba
 master that runs the controllers, uses `BackupsService.parts` for scheduled backups.
 
 Agents connect to the leader, whose *hub* (`AgentHub`) holds a session for each connected node. On other
-masters `AgentsService.hub` is None, and `Forwarding` passes the calls that concern volumes to the leader. A
-`CopyCommand` tells an agent what to do with the folders of a volume.
+masters `AgentsService.hub` is None, and `Forwarding` passes the calls that concern volumes to the leader.
+
+On its node, a volume has one folder for its live data (DATA_FOLDER) and one for each snapshot. A
+`CopyCommand` tells an agent to export, import or look for such a folder.
 """
 
 import asyncio
@@ -99,8 +101,8 @@ class BackupsService:
         """Returns the item name and the chunks of each distinct blob in the registry."""
         if self._registry is None:
             return []
-        # The key-value store has the records of all blobs and manifests under PREFIX. Their bytes are on the
-        # masters' disks, from which `pieces.chunks` reads them.
+        # Under the key prefix PREFIX, the key-value store has a metadata record for each blob and manifest.
+        # The content is on the masters' disks, and `pieces.chunks(record)` yields it.
         records = [record_of(kv) async for kv in self._registry.records.scan(PREFIX)]
         by_digest = {record.digest: record for record in records}
         return [
@@ -126,8 +128,8 @@ class BackupsService:
             hub = self._require_hub()
             node = volumes.node_of(volume)
             try:
-                # DATA_FOLDER has the volume's live data. An export writes to no folder, but `target` must not
-                # be empty: only then does the agent pause the volume's pods briefly, for a consistent copy.
+                # For EXPORT, `target` acts only as a flag, and nothing is written to COPY_FOLDER. Any
+                # non-empty value makes the agent pause the volume's pods briefly, to get a consistent copy.
                 command = _copy_command(
                     volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
                 )
@@ -138,9 +140,9 @@ class BackupsService:
                             yield output
                 return
             except ApiError:
-                # A retry can succeed only if the agent is connected, or if its node is Ready and the agent
-                # has yet to reconnect after a change of leader (`is_awaiting_new_leader`).
-                if has_begun or not tries_left or not (hub.session(node) or hub.is_awaiting_new_leader(node)):
+                # The leader has just changed, and the agent of this Ready node has not reconnected yet.
+                will_reconnect = hub.is_awaiting_new_leader(node)
+                if has_begun or not tries_left or not (hub.session(node) or will_reconnect):
                     raise
             await asyncio.sleep(_RETRY_SECONDS)
 
@@ -163,7 +165,7 @@ class BackupsService:
                 not_done=hub.is_awaiting_new_leader(node),
             )
         result = await run_commands(hub, [(node, _copy_command(volume, CopyCommand.LOOK))])
-        # For the verb LOOK, `kept` means that the volume's data folder exists.
+        # LOOK changes nothing. It sets `kept` to whether DATA_FOLDER exists.
         return pb.HasVolumeResponse(has_data=result.kept)
 
     # The decorator delivers the requests as bytes, so that they can be forwarded without decoding.
@@ -171,10 +173,10 @@ class BackupsService:
     async def PutVolume(
         self, requests: AsyncIterator[bytes], context: Context
     ) -> AsyncGenerator[pb.PutVolumeResponse | bytes, None]:
-        """Fills an empty snapshot of a volume from a backup, so that the volume can be restored from it.
+        """Writes a volume's data from a backup into a snapshot, from which the volume can then be restored.
 
-        A snapshot is a folder on a node that holds the volume's data of one moment. The first message names
-        the volume and the snapshot. The call answers once, at the end, with an empty message.
+        The PersistentVolume must already list the snapshot, but without data. The first message names the
+        volume and the snapshot, and the others carry the data. The only response is an empty one at the end.
         """
         if self._agents.hub is None:
             answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/PutVolume", requests, context)

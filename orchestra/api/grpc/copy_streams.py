@@ -1,8 +1,8 @@
 """Runs commands that copy a PersistentVolume's data (CopyCommands) on node agents.
 
-The controller that moves and replicates volumes uses it, and so does the gRPC service for backups. It works
-only on the leader, the control plane server that runs the controllers. Each node's agent (its kubelet) keeps
-a connection to the leader, called a session, and the `AgentHub` has these sessions.
+The callers are the controller that moves and replicates volumes, and the gRPC service for backups. Commands
+can be sent only from the leader, the control plane server (master) that runs the controllers. Each node agent
+(Orchestra's kubelet) keeps a connection to the leader, called a session. The `AgentHub` holds these sessions.
 
 For a copy between two nodes, the leader passes the data from one agent's stream to the other's, so the nodes
 need not reach each other. Only a few chunks are in its memory at a time.
@@ -74,12 +74,13 @@ async def stream_command(
     session = hub.session(node)
     if session is None:
         raise Unavailable(f'the agent of node "{node}" is not connected')
-    # Agents of Orchestra 0.3.0 support neither image commands nor CopyCommands. Both were added in the same
-    # release, so the flag for image commands also tells whether the agent can copy.
-    if not session.has_images:
+    # `has_images` means that the agent can list, pull and remove container images on request. It serves as a
+    # version check here, because that feature and CopyCommands came in the same release, after 0.3.0.
+    supports_copy_commands = session.has_images
+    if not supports_copy_commands:
         raise BadRequest(f'the agent of node "{node}" is too old for volumes (0.3.0): upgrade it')
 
-    def open_message(stream_id: str) -> agent.MasterMessage:
+    def make_open_message(stream_id: str) -> agent.MasterMessage:
         return agent.MasterMessage(
             open_stream=agent.OpenStream(id=stream_id, copy=command.SerializeToString())
         )
@@ -90,10 +91,12 @@ async def stream_command(
                 yield streams.StreamInput(data=each).SerializeToString()
         yield streams.StreamInput(end=True).SerializeToString()
 
+    # `open_stream` asks the agent to open a gRPC stream to the leader, and yields the agent's messages on it.
+    outputs = open_stream(
+        hub, session, description="volume's data", make_open_message=make_open_message, inputs=inputs()
+    )
     try:
-        # `open_stream` calls `open_message` with a new stream id, and sends that message over the session.
-        # The agent then opens a gRPC stream to the leader. "volume's data" names it in error messages.
-        async with aclosing(open_stream(hub, session, "volume's data", open_message, inputs())) as outputs:
+        async with aclosing(outputs):
             async for encoded in outputs:
                 output = streams.StreamOutput.FromString(encoded)
                 if output.HasField("result"):

@@ -1,7 +1,9 @@
-"""The parts of list, watch and delete requests that a master's REST and gRPC APIs share.
+"""The parts of list, watch and delete requests that the REST and gRPC APIs share.
 
-This module parses selectors and resource versions, limits the size of pages and the number of watches, and
-keeps callers from reading old revisions or deleted objects that their roles do not cover.
+This module parses selectors and resource versions, and limits the size of pages and the number of watches on
+one master (control plane server). It also prevents two leaks: reading the old objects of a deleted namespace
+through a new one with the same name, and reading a Secret in the response to its deletion.
+
 `CALLER` is a context variable with the current request's caller, whose `may` asks the authorizer.
 """
 
@@ -55,15 +57,17 @@ def parse_resource_version(resource_version: str) -> int:
 
 
 async def first_readable_revision(store: Store, attributes: Attributes, revision: int) -> int:
-    """Returns 0 if the caller may read `revision`, and otherwise the oldest revision that it may read.
+    """Checks whether the caller may read the request's namespace as it was at the store's `revision`.
 
-    That is the revision at which the request's namespace was created. Older ones can hold the objects of a
-    deleted namespace with the same name, so reading them needs a cluster-wide permission.
+    Returns 0 if it may. Otherwise it returns the revision at which the namespace was created. Earlier
+    revisions can hold the objects of a deleted namespace with the same name, so reading them needs a
+    cluster-wide permission.
     """
     caller = CALLER.get()
     if revision <= 0 or not attributes.namespace or caller.user.is_superuser:
         return 0
-    key = NAMESPACE.key("", attributes.namespace).encode()
+    key = NAMESPACE.key(namespace="", name=attributes.namespace).encode()
+    # As in etcd, a serializable read uses this master's local data, without asking the Raft leader.
     namespaces = (await store.range(Range(key, keys_only=True, serializable=True))).kvs
     if (
         not namespaces
@@ -132,8 +136,7 @@ async def _items_that_fit(items: Sequence[bytes], bytes_max: int) -> list[bytes]
             break
         fitting.append(item)
         if not len(fitting) % 64:
-            # All tasks that build long responses share a time budget for each iteration of the event loop. If
-            # it is spent, this waits for a later iteration.
+            # Lets other tasks run if building responses has taken too long in this event loop iteration.
             await yield_if_due(for_response=True)
     return fitting
 
@@ -188,12 +191,11 @@ class Watches:
             )
         watch = self._objects.watch(kind, namespace, **selection)
         kinds = self._objects.kinds
-        # The parsed CustomResourceDefinition, or None for a built-in kind. Once that definition has changed,
-        # `kinds.definition` returns a different object.
-        defined = kinds.definition(kind)
+        # The kind's CustomResourceDefinition in parsed form, or None for a built-in kind.
+        definition_at_start = kinds.definition(kind)
 
         def end_if_changed(changed: Kind) -> None:
-            if changed is kind and kinds.definition(kind) is not defined:
+            if changed is kind and kinds.definition(kind) is not definition_at_start:
                 asyncio.get_running_loop().call_later(_DRAIN_SECONDS, watch.close)
 
         # `follow` subscribes to changes of kinds, and returns the function that unsubscribes.

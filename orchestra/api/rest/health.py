@@ -1,6 +1,7 @@
-"""The REST endpoints about the master itself: /version, health probes, /metrics and ComponentStatuses.
+"""The REST endpoints about a master (a control plane server) itself.
 
-`assembly.py` calls `add_health`. The probes (/healthz, /livez and /readyz) are in `healthz.py`.
+These are /version, the health probes, /metrics and ComponentStatuses. `assembly.py` calls `add_health`. The
+probes (/healthz, /livez and /readyz) are in `healthz.py`.
 """
 
 import platform
@@ -22,8 +23,8 @@ from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 
 # Go's names for the values of `platform.machine()`.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
-# The components of a Kubernetes control plane, which clients expect. One master (control plane server) does
-# the work of all three, so all are reported healthy while it is in contact with the other masters.
+# Clients expect a status for each of these Kubernetes components. In Orchestra they are all part of the
+# master, so they share one status: healthy while this master is in contact with the other masters.
 _COMPONENTS: Final = ("controller-manager", "etcd-0", "scheduler")
 
 
@@ -44,14 +45,15 @@ def add_health(
         routes.add_non_resource(f"/{probe}", probes.answer, is_public=True)
         routes.add_non_resource(f"/{probe}/*", probes.answer, is_public=True)
     routes.add_non_resource("/metrics", partial(_scrape, metrics))
+    # The results of the probes' individual checks, as Prometheus metrics.
     routes.add_non_resource("/metrics/slis", partial(_scrape, probes.metrics))
     handlers = {"get": statuses.components, "list": statuses.components}
     routes.add(
         RestRoute(
-            "v1",
-            "componentstatuses",
-            "ComponentStatus",
-            lambda: ComponentStatus,
+            api_version="v1",
+            name="componentstatuses",
+            kind="ComponentStatus",
+            message=lambda: ComponentStatus,
             namespaced=False,
             handlers=handlers,
             short_names=("cs",),
@@ -107,8 +109,8 @@ class _ComponentStatuses:
             )
             for each in ([name] if name else _COMPONENTS)
         ]
-        if response_format.as_kind:
-            # The client has asked for a conversion to the kind Table.
+        wants_table = bool(response_format.as_kind)
+        if wants_table:
             cells = ["Unhealthy", "", error] if error else ["Healthy", "ok", ""]
             rows = [(each, [each.metadata.name, *cells]) for each in components]
             return simple_table(call, response_format, ("Name", "Status", "Message", "Error"), rows)

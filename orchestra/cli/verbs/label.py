@@ -66,7 +66,7 @@ def split_names_and_edits(words: Sequence[str], noun: str) -> tuple[list[str], K
 
 
 def _is_edit(word: str) -> bool:
-    """Whether an argument is `KEY=VALUE` or `KEY-`. `TYPE/-` counts as the name of a resource."""
+    """Whether an argument is `KEY=VALUE` or `KEY-`. `pod/-` is not: it names a pod called "-"."""
     return "=" in word or (word.endswith("-") and len(word) > 1 and not word.rstrip("-").endswith("/"))
 
 
@@ -100,7 +100,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         if not edits.set and not edits.remove and not options.list:
             raise UsageError(f"at least one {noun} update is required")
         session.arguments = named
-        # Fetches the objects that the arguments and flags select, with `custom` also custom resources.
+        # Fetches the objects that the arguments and flags select. `custom=True` includes custom resources.
         # `found.failures` has the errors for missing objects and invalid manifests. `found.as_list` says that
         # the command line could select several objects, as a selector does, even if it has found only one.
         found = await find(session, custom=True)
@@ -123,7 +123,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         for failure in found.failures:
             error_lines += format_error(failure)
         if error_lines:
-            # This error carries a line for each object that has failed. The other objects stay changed.
+            # The command fails with these messages, but the successful updates are not undone.
             raise Reported(error_lines)
         return 0
 
@@ -145,7 +145,7 @@ async def _update_object(
     if patch and changes.is_client_dry_run:
         from orchestra.cli.verbs.patch import patch_locally
 
-        updated = patch_locally(obj, {"metadata": {field: patch}}, "merge")
+        updated = patch_locally(obj, {"metadata": {field: patch}}, patch_type="merge")
     elif patch:
         body: dict[str, object] = {field: patch}
         if options.resource_version:
@@ -156,14 +156,15 @@ async def _update_object(
             request_namespace(kind, metadata.namespace),
             metadata.name,
             {"metadata": body},
-            "merge",
+            type="merge",
             dry_run=changes.is_server_dry_run,
         )
     if kind.is_built_in:
         from orchestra.objects.validation.workload.scale_to_zero import sleeping_warnings
 
-        # Orchestra scales an idle workload to zero if it has the annotation orchestra.dev/sleep-after. Warn
-        # if a changed key is a misspelling of that, or is set where it has no effect.
+        # Unlike Kubernetes, Orchestra scales an idle workload to zero ("to sleep") if it has the annotation
+        # orchestra.dev/sleep-after. `sleeping_warnings` finds misspellings of that key, and uses of it that
+        # have no effect. Only warnings about the keys that this command changes are shown.
         for warning in sleeping_warnings(updated):
             if warning.path in (f"metadata.{field}[{key}]" for key in patch):
                 session.warn(f"Warning: {warning}")

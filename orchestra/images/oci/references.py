@@ -20,9 +20,8 @@ _TAG: Final = lazy_pattern(r"\w[\w.-]{0,127}", re.ASCII)
 class Reference(NamedTuple):
     """A parsed image reference. It has a tag, a digest or both."""
 
-    # The registry, or "" if the reference names none. Such an image is looked up first in the registry that
-    # is built into the masters (the control plane servers), and then on Docker Hub, under the name that
-    # `qualified()` returns.
+    # The registry, or "" if the reference names none. Such an image is looked up first in Orchestra's own
+    # registry, which is built into the masters (the control plane servers), and then on Docker Hub.
     host: str
     repository: str
     tag: str = ""
@@ -46,10 +45,10 @@ class Reference(NamedTuple):
         return self._replace(host=DOCKER_HUB, repository=repository)
 
     def names_on_nodes(self) -> tuple[str, str]:
-        """Returns the two names that the image may have in a Node's status.images.
+        """Returns the two names under which a Node's status.images may list this image.
 
-        For nginx:1, these are nginx:1 if the node has pulled it from the masters' registry, and otherwise
-        docker.io/library/nginx:1.
+        A node lists `nginx:1` as `nginx:1` if it pulled the image from the masters' registry, and as
+        `docker.io/library/nginx:1` if it pulled it from Docker Hub. With a host, both names are the same.
         """
         plain = self._replace(tag="") if self.digest else self
         return str(plain), str(plain.qualified())

@@ -1,7 +1,6 @@
 """The default FlowSchemas and PriorityLevelConfigurations of API Priority and Fairness.
 
-A controller creates these objects in every cluster, and validation protects the mandatory ones. The API
-servers fall back on these definitions while the objects are not stored.
+A controller creates these objects in every cluster. Until it has, the API servers use these definitions.
 
 Source: k8s.io/apiserver/pkg/apis/flowcontrol/bootstrap.
 """
@@ -100,25 +99,25 @@ DEFAULT_PRIORITY_LEVELS: Final = {
     each.metadata.name: each
     for each in (
         _level(EXEMPT, type="Exempt", exempt={"nominalConcurrencyShares": 0, "lendablePercent": 0}),
-        _limited(CATCH_ALL, 5, 0),
-        _limited("system", 30, 33, 64),
-        _limited("node-high", 40, 25, 64),
-        _limited("leader-election", 10, 0, 16, 4),
-        _limited("workload-high", 40, 50, 128),
-        _limited("workload-low", 100, 90, 128),
-        _limited("global-default", 20, 50, 128),
+        _limited(CATCH_ALL, shares=5, lendable_percent=0),
+        _limited("system", shares=30, lendable_percent=33, queues=64),
+        _limited("node-high", shares=40, lendable_percent=25, queues=64),
+        _limited("leader-election", shares=10, lendable_percent=0, queues=16, hand_size=4),
+        _limited("workload-high", shares=40, lendable_percent=50, queues=128),
+        _limited("workload-low", shares=100, lendable_percent=90, queues=128),
+        _limited("global-default", shares=20, lendable_percent=50, queues=128),
     )
 }
 DEFAULT_FLOW_SCHEMAS: Final = {
     each.metadata.name: each
     for each in (
-        _schema(EXEMPT, EXEMPT, 1, "", _groups("masters")),
+        _schema(name=EXEMPT, level=EXEMPT, precedence=1, distinguisher="", subjects=_groups("masters")),
         _schema(
-            "probes",
-            EXEMPT,
-            2,
-            "",
-            _EVERYONE,
+            name="probes",
+            level=EXEMPT,
+            precedence=2,
+            distinguisher="",
+            subjects=_EVERYONE,
             nonResourceRules=[{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}],
         ),
         _schema(

@@ -39,14 +39,17 @@ if TYPE_CHECKING:
 _ONE: Final = quantity_of(1)
 _STORAGE_CLASS_INFIX: Final = ".storageclass.storage.k8s.io/"
 _DEVICE_CLASS_SUFFIX: Final = ".deviceclass.resource.k8s.io/devices"
-# A request for all devices of a class counts as the most that one claim can be allocated.
+# A request with allocationMode All counts as 32 devices, Kubernetes' maximum for one ResourceClaim.
 _ALL_DEVICES: Final = 32
+# A time before the end of any grace period, at which even a deleted pod has its full usage.
+_FULL_USAGE_TIME_NS: Final = 0
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
 # A quota may count these kinds under their plain plural too, without `count/`.
 _PLAIN_COUNTED: Final = (
     "configmaps persistentvolumeclaims pods replicationcontrollers resourcequotas secrets services"
 )
-# Maps each fixed resource name of a quota to the kind whose objects use it.
+# Maps keys of a quota's `spec.hard` to the kind whose objects use that resource. `kind_using` handles the
+# keys with a variable part, such as the name of a StorageClass.
 _KINDS: Final[Mapping[str, Kind]] = {
     **{f"count/{kind.resource}": kind for kind in KINDS if kind.namespaced and kind is not EVENT},
     **{kind.plural: kind for kind in KINDS if kind.plural in _PLAIN_COUNTED.split()},
@@ -95,9 +98,11 @@ def _pod_usage(pod: core.Pod, now_ns: int) -> Amounts:
     until_ns = counts_until_ns(pod)
     if pod.status.phase in FINISHED or (until_ns is not None and now_ns >= until_ns):
         return {"pods": ZERO}
-    # `pod_amounts` returns the whole pod's effective limits or, by default, its requests, as integers.
-    used = {f"limits.{name}": each for name, each in from_integers(pod_amounts(pod.spec, "limits")).items()}
-    for name, amount in from_integers(pod_amounts(pod.spec)).items():
+    # These are the totals of the whole pod. `from_integers` converts millicores and bytes to quantities.
+    limits = from_integers(pod_amounts(pod.spec, section="limits"))
+    requests = from_integers(pod_amounts(pod.spec, section="requests"))
+    used = {f"limits.{name}": amount for name, amount in limits.items()}
+    for name, amount in requests.items():
         used[f"requests.{name}"] = amount
         if "/" not in name:
             used[name] = amount
@@ -132,7 +137,11 @@ def _volume_claim_usage(claim: "storage.PersistentVolumeClaim", now_ns: int) -> 
 
 
 def _device_usage(claim: "resource.ResourceClaim", now_ns: int) -> Amounts:
-    """Counts a ResourceClaim's devices by class. Among alternatives, each class's largest count is used."""
+    """Counts a ResourceClaim's devices by DeviceClass.
+
+    It is not known which option of a `firstAvailable` list will be allocated, so each class in the list is
+    charged for its largest option.
+    """
     total: Counter[str] = Counter()
     for request in claim.spec.devices.requests:
         largest: Counter[str] = Counter()
@@ -159,7 +168,7 @@ def usage_may_differ(old: Any, new: Any) -> bool:
     if kind is POD and (new.status.phase in FINISHED or counts_until_ns(old) != counts_until_ns(new)):
         return True
     if kind is PERSISTENT_VOLUME_CLAIM and old.status != new.status:
-        # The status names VolumeAttributesClasses, by which a quota's scope may select claims.
+        # A quota's scope may select claims by VolumeAttributesClass, which a claim's status can also name.
         return True
     # Without a usage function, only the number of objects matters, which an update does not change.
     return kind in USAGE_FUNCTIONS and bool(old.spec != new.spec)
@@ -197,7 +206,7 @@ class UsageTally:
         self._kind = kind
         # The number of objects that are counted.
         self.size = 0
-        self._used = total(quota, kind, (), 0)
+        self._used = total(quota, kind, objects=(), now_ns=0)
         # The pods that are being deleted but still use resources, by name, each with its grace period's end.
         self._terminating: dict[str, tuple[int, core.Pod]] = {}
 
@@ -206,14 +215,16 @@ class UsageTally:
         if old is not None:
             self.size -= 1
             was_terminating = self._terminating.pop(old.metadata.name, None) is not None
-            # Subtract exactly what was added, by passing the same time to `_add`. Normally that is 0, which
-            # is before the end of any grace period, and so gives the full usage. But if `used_at` has
-            # removed a pod from `_terminating`, it has recounted the pod as of the end of its grace period.
-            counted_at_ns = 0 if was_terminating else (self._until_ns(old) or 0)
-            self._add(old, counted_at_ns, -1)
+            until_ns = self._until_ns(old)
+            if until_ns and not was_terminating:
+                # The pod's grace period is over, and `used_at` has already subtracted most of its usage.
+                # Subtract only the rest.
+                self._add(old, until_ns, sign=-1)
+            else:
+                self._add(old, _FULL_USAGE_TIME_NS, sign=-1)
         if new is not None:
             self.size += 1
-            self._add(new, 0, 1)
+            self._add(new, _FULL_USAGE_TIME_NS, sign=1)
             if until_ns := self._until_ns(new):
                 self._terminating[new.metadata.name] = until_ns, new
 
@@ -232,8 +243,8 @@ class UsageTally:
         """
         for name in [name for name, (until_ns, _) in self._terminating.items() if until_ns <= now_ns]:
             until_ns, pod = self._terminating.pop(name)
-            self._add(pod, 0, -1)
-            self._add(pod, until_ns, 1)
+            self._add(pod, _FULL_USAGE_TIME_NS, sign=-1)
+            self._add(pod, until_ns, sign=1)
             yield
         return dict(self._used)
 
@@ -288,5 +299,6 @@ def with_usage(quota: core.ResourceQuota, used: Amounts) -> core.ResourceQuota:
     for name, limit in quota.spec.hard.items():
         counted.status.hard[name].CopyFrom(limit)
         if name in used:
+            # This chooses between binary and decimal suffixes, such as Gi and G.
             counted.status.used[name].string = str(in_shortest_format(used[name]))
     return counted

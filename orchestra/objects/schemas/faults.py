@@ -1,9 +1,9 @@
 """Validation errors of custom objects in an unformatted form ("faults"), and their conversion to Violations.
 
 A `Violation` is a formatted error, with a field path, a message and a reason, like Kubernetes' field.Error.
-`validating.py` and `rules.py` create faults. Many are discarded again, because another branch of an `anyOf`
-matches or because the value has not changed in an update. So paths and messages are formatted only after
-validation, for the faults that remain.
+`validating.py` and `rules.py` create faults. Many are discarded again: another branch of an `anyOf` matches,
+or an update leaves a value unchanged that was already invalid (Kubernetes' validation ratcheting). So paths
+and messages are formatted only after validation, for the faults that remain.
 """
 
 from collections.abc import Iterable
@@ -20,7 +20,7 @@ FORBIDDEN: Final = "FieldValueForbidden"
 TOO_LONG: Final = "FieldValueTooLong"
 TOO_MANY: Final = "FieldValueTooMany"
 
-# A placeholder in a fault's `detail`, which is replaced with the fault's path.
+# If a fault's `detail` is a tuple, a part that is this object is replaced with the fault's formatted path.
 PATH: Final = object()
 # The most faults that are reported for one object.
 FAULTS_MAX: Final = 200
@@ -58,7 +58,7 @@ class SchemaFault(NamedTuple):
 
 
 class CombinatorFault(SchemaFault):
-    """A value fails `allOf`, `anyOf`, `oneOf` or `not`. The REST API reports such a fault without a path."""
+    """A value fails `allOf`, `anyOf`, `oneOf` or `not`."""
 
     __slots__ = ()
 
@@ -79,8 +79,8 @@ def violations_of(faults: Iterable[SchemaFault]) -> list[Violation]:
         link, reason, value, detail = fault
         path = format_path(link)
         if reason == NOT_SUPPORTED:
-            # `format_value` writes JSON. Other values than strings are formatted twice, so that they too
-            # appear in quotes.
+            # Each allowed value is shown in quotes. `format_value` writes JSON, which quotes only strings, so
+            # it is applied twice to other values: the number 1 becomes the text 1, and then the text "1".
             listed = (
                 format_cached(allowed) if isinstance(allowed, str) else format_value(format_cached(allowed))
                 for allowed in detail[:_LISTED_MAX]

@@ -9,7 +9,8 @@ from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import rbac
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The descriptions that `orchestra explain` and OpenAPI show, by type name and field name. The field name ""
+# stands for the type itself.
 DOCS = {
     "ClusterRole": {
         "": "Permissions that a RoleBinding grants in its namespace, or a ClusterRoleBinding in the whole "
@@ -26,7 +27,7 @@ DOCS = {
 
 
 class ClusterRoleStrategy(role.RoleStrategy[rbac.ClusterRole]):
-    """Like the strategy for Roles, but also allows nonResourceURLs and an aggregationRule."""
+    """Validates the rules with the code for Roles, and additionally the aggregationRule."""
 
     # An update of a ClusterRole that does not exist creates it.
     allows_create_on_update = True

@@ -22,8 +22,9 @@ _PEER: Final = lazy_pattern(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})
 def drop_message(direction: str, peer: str, protocol: int, port: int, policies: Sequence[str]) -> str:
     """Returns the Event's message. `direction` is "ingress" or "egress".
 
-    `peer` is the remote IP address, or "" if the Event sums up many addresses. `protocol` is the IP protocol
-    number, or 0 if the Event sums up many ports. `policies` names the policies that isolate the pod.
+    `peer` is the remote IP address, and `protocol` the IP protocol number. One Event may combine the drops of
+    many addresses (`peer` is "") or many ports (`protocol` is 0). `policies` names the policies that isolate
+    the pod.
     """
     name = _PROTOCOLS.get(protocol, f"protocol {protocol}")
     if not protocol:
@@ -52,8 +53,9 @@ def with_peer_name(message: str, endpoint_at: Callable[[str], TrafficEndpoint | 
     if endpoint.role is Role.POD:
         name = f"pod {endpoint.namespace}/{endpoint.name}"
     elif endpoint.role is Role.PROXY and found[1] == "from":
-        # The address is that of a node's reverse proxy for Ingresses.
+        # Orchestra runs a reverse proxy for Ingresses on nodes, and the packets came from that proxy.
         name = f"the proxy of {name}"
     elif found[1] == "to" and message.startswith(f", port {DNS_PORT}/", found.end()):
+        # Each node runs its own cluster DNS server.
         name = f"the DNS server of {name}"
     return f"{message[: found.start(2)]}{name} ({found[2]}){message[found.end() :]}"

@@ -6,8 +6,8 @@ routes to the pod CIDRs of other nodes (`peers.py`). A *path* leads to one such 
 VXLAN tunnel. The path checks (`paths/checks.py`) send ICMP probes along the paths, and can override a route
 so that it uses the tunnel or a smaller MTU.
 
-The layout is the node's address ranges and device names. A rootless agent runs as an ordinary user, and has
-its pod network in a separate network namespace, which slirp4netns connects to the machine's network.
+The layout is the node's address ranges and device names. A rootless node agent runs as an ordinary user, and
+has its pod network in a separate network namespace, which slirp4netns connects to the machine's network.
 `netns.in_pod_network` and `netns.pod_network_socket` enter that namespace if there is one.
 """
 
@@ -49,11 +49,11 @@ _RETRY_SECONDS: Final = 5.0
 class NodeRoutes:
     """Maintains the routes to other nodes, and runs the checks of those paths.
 
-    `peers` writes the routes. `topology` has the address ranges of the cluster and of all nodes, as a master
-    has sent them. `pods` manages the network devices of this node's pods, and its Service rules.
-    `layout_lock` is held while the layout changes. `is_connected` returns whether the agent is connected to
-    the control plane, so that the topology is current. `on_change` is called when `state`, `faults` or
-    `send_only_nodes` may have changed.
+    `peers` writes the routes. `topology` has the address ranges of the cluster and of all nodes, as the
+    control plane has sent them. `pods` manages the network devices of this node's pods, and `pods.rules` the
+    nftables rules that implement Services. `layout_lock` is held while the layout changes. `is_connected`
+    returns whether the agent is connected to the control plane, so that the topology is current. `on_change`
+    is called when `state`, `faults` or `send_only_nodes` may have changed.
     """
 
     def __init__(
@@ -73,8 +73,9 @@ class NodeRoutes:
         self._on_change = on_change
         # The result of the last sync.
         self.state = RoutingState()
-        # Several nodes may share a machine. On one of them this is true: its routes to the Service CIDRs get
-        # a lower metric, so its nftables rules handle connections from the machine's programs to cluster IPs.
+        # Whether this node handles the connections that programs outside of pods make to cluster IPs. Several
+        # nodes may share a machine, and then only one of them does. It wins these connections by giving its
+        # routes to the Service CIDRs a lower metric.
         self._serves_host = False
         # Whether this agent has turned checksum offload off on the tunnel, for the sake of rootless nodes.
         self._is_offload_disabled = False
@@ -95,7 +96,10 @@ class NodeRoutes:
 
     @property
     def send_only_nodes(self) -> list[str]:
-        """The names of the NotReady nodes whose probes arrive here, but which do not answer this node's."""
+        """The names of the NotReady nodes that are reachable in one direction only.
+
+        Their probes arrive at this node, but this node's probes to them get no reply.
+        """
         return self._checks.send_only_nodes() if self._checks is not None else []
 
     def probe_now(self) -> None:
@@ -115,7 +119,7 @@ class NodeRoutes:
         overrides = dict(self._checks.overrides) if self._checks is not None else None
         async with self._pods.device_lock:
             nodes = self._nodes_to_route()
-            # A pod's number follows from its IP address, and is part of the name of its device.
+            # A pod's number is the offset of its IP address in the node's pod CIDR. It names the pod's veth.
             pod_numbers = self._pods.linked_pod_numbers(layout)
             try:
                 self.state, device_names = await in_thread(
@@ -135,10 +139,11 @@ class NodeRoutes:
         if not netns.pod_network.is_rootless:
             return list(nodes)
         if netns.pod_network.tunnel_source is None:
-            # The node has no address from which to send tunnelled packets.
+            # This rootless node has no source IP address for VXLAN packets, so it can reach no other node.
             return []
-        # A node whose address is assigned to this machine runs here, and needs no route. Filter such nodes
-        # out now, because the rootless network namespace does not show which addresses the machine has.
+        # Nodes on the same machine need no route. They are filtered out here, because `_sync_kernel` runs in
+        # the separate network namespace, where it cannot see the machine's IP addresses.
+        # `is_assigned` returns whether an IP address belongs to this machine.
         return [node for node in nodes if not is_assigned(node.address)]
 
     @netns.in_pod_network
@@ -172,7 +177,8 @@ class NodeRoutes:
             from orchestra_agent.network.routing.paths.checks import PathChecks
 
             self._checks = PathChecks(self._is_ready, self._check_results_changed.set, random.Random())
-            # The first sync has recovered these from the routes that the agent wrote before its restart.
+            # Keep the overrides from before the agent's restart. `sync` has read them from the kernel's
+            # routes.
             self._checks.overrides = dict(self.state.overrides)
         if self._checks is not None:
             self._checks.set_paths(self.state.paths)
@@ -209,12 +215,12 @@ class NodeRoutes:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_RETRY_SECONDS if self.state.error else None):
                         await self._sync_needed.wait()
-                # A sync reads the devices of all pods, and blocks new pods meanwhile. So pod starts go first.
+                # A sync delays the network setup of new pods. So if many are starting, wait briefly for them.
                 await self._pods.wait_for_starts()
 
     def _on_notification(self, message: bytes) -> None:
-        # The masters may share a virtual IP address. The master that holds it assigns it to its device again
-        # twice a second, which changes no route.
+        # If this machine also runs a control plane server, it may hold the control plane's virtual IP
+        # address. That address is renewed twice a second, which causes notifications but changes no route.
         if rtnetlink.is_about_virtual_ip(message):
             return
         # Changes of neighbours matter only on this node's own devices. All other changes always matter.

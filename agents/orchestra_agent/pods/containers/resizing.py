@@ -2,11 +2,12 @@
 
 Each pod's worker (the task that runs the pod on this node) has one `PodResizer`. The worker calls `sync` when
 the manifest (the Pod object) changes or a container starts or ends, and `before_start` is called before each
-run (each start of a container). The decisions are in `pod_model/lifecycle/resize.py`. A container's resources
-are first desired (in the manifest), then allocated (granted by the node), and finally applied (in force in
-its cgroup). `with_amounts` returns the pod with its allocated or its applied requests and limits. A
-container's `plan` has its settings, such as its name. The limits of a cgroup (`ResourceLimits`) include the
-CPU request, which determines its share of CPU time.
+run (each start of a container). The decisions are in `pod_model/lifecycle/resize.py`.
+
+A container's resources are first desired (in the manifest), then allocated (granted by the node), and finally
+applied (in force in its cgroup). Its `ContainerState` records the allocated and the applied ones, and has the
+container's name in `plan.name`. The limits of a cgroup (`ResourceLimits`) include the CPU request, which
+determines its share of CPU time.
 
 The kernel dictates the order of the changes. With cgroup v1 it refuses a pod's CPU quota that is below that
 of one of its containers. So the pod's limits are raised first, then the limits of the running containers
@@ -21,7 +22,7 @@ from typing import Any
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.pb import core
-from orchestra_agent.pod_model.lifecycle import events, instructions, resize
+from orchestra_agent.pod_model.lifecycle import events, resize
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState
 from orchestra_agent.pod_model.lifecycle.status import phase_of
@@ -62,7 +63,8 @@ class PodResizer:
         self._on_change = on_change
         self._retry: asyncio.TimerHandle | None = None
         self._lock = asyncio.Lock()
-        # For each container, the number of the newest run whose limits have been passed to the runtime.
+        # By container name: the number of the latest run for which `before_start` has finished. That run
+        # starts with the resources that were allocated at that moment.
         self._launched_runs: dict[str, int] = {}
         resize.allocate_initial(state, pod)
         # The allocated requests of the whole pod, by resource name.
@@ -90,8 +92,8 @@ class PodResizer:
     def retry_if_deferred(self) -> None:
         """Retries a deferred resize, because another pod has ended or has shrunk."""
         if phase_of(self._state) in FINISHED:
-            # Reporting a finished pod's status calls this method on every pod, including that one. `sync`
-            # would cause another status report, and so an endless loop.
+            # Without this return there would be an endless loop: `sync` reports this pod's status, and each
+            # report of a finished pod calls `retry_if_deferred` on all pods, including this one.
             return
         # The pod's condition PodResizePending is stored as (type, reason, message).
         if self._state.resize_condition is not None and self._state.resize_condition[1] == "Deferred":
@@ -123,10 +125,7 @@ class PodResizer:
             condition = (resize.PENDING, refusal.reason, refusal.message)
             if state.resize_condition != condition:
                 state.resize_condition = condition
-                event = instructions.RecordEvent(
-                    "Warning", f"Resize{refusal.reason}", refusal.message, container=""
-                )
-                self._context.reporter.record(pod, event)
+                self._context.record(pod, "Warning", f"Resize{refusal.reason}", refusal.message)
             return
         resize.allocate(state, pod)
         state.resize_condition = None
@@ -157,7 +156,7 @@ class PodResizer:
         if is_complete:
             state.pod_limits = None
             message = resize.completion_message(self.allocated())
-            self._context.record(self.pod, "Normal", "ResizeCompleted", message)
+            self._context.record(self.pod, event_type="Normal", reason="ResizeCompleted", message=message)
 
     async def _change_limits(self) -> bool:
         """Changes all limits that can change now. Returns False if a container still has to start or exit.
@@ -171,21 +170,23 @@ class PodResizer:
         # `state.pod_limits` has the current limits of the pod's cgroup during a resize, and is None
         # otherwise.
         if state.pod_limits is None:
-            before = limits_of_pod(resize.with_amounts(self.pod, state, applied=True), pids)
+            pod_as_applied = resize.with_amounts(self.pod, state, applied=True)
+            before = limits_of_pod(pod_as_applied, pids)
             state.pod_limits = (before.cpu_request, before.cpu_limit, before.memory)
         wanted = limits_of_pod(after, pids)
         # Until the containers are resized, the pod has the higher of each old and new limit.
         await self._set_pod_limits(resize.looser_limits(ResourceLimits(*state.pod_limits, pids), wanted))
         for container_state in state.containers:
-            if not self._has_limits(container_state):
+            if not self._is_running_or_launched(container_state):
+                # There is no cgroup to change. The container's next run gets the allocated resources.
                 container_state.applied = container_state.allocated
-        in_place, restarting = resize.containers_to_resize(state, after)
-        for container_state in in_place:
+        resize_in_place, need_restart = resize.containers_to_resize(state, after)
+        for container_state in resize_in_place:
             await self._set_limits(
                 container_limits(after, container_of(after, container_state.plan.name)), container_state
             )
             container_state.applied = container_state.allocated
-        for container_state in restarting:
+        for container_state in need_restart:
             message = f"Container {container_state.plan.name} resize requires restart"
             await self._send(events.RestartRequested(container_state.plan.name, container_state.run, message))
         if any(container_state.applied != container_state.allocated for container_state in state.containers):
@@ -193,8 +194,8 @@ class PodResizer:
         await self._set_pod_limits(wanted)
         return True
 
-    def _has_limits(self, container_state: ContainerState) -> bool:
-        """Whether a container has a cgroup, or is getting one whose limits are already decided."""
+    def _is_running_or_launched(self, container_state: ContainerState) -> bool:
+        """Whether a container is running, or is starting and has already passed `before_start`."""
         if container_state.phase is Phase.STARTING:
             return self._launched_runs.get(container_state.plan.name) == container_state.run
         return container_state.is_running

@@ -36,7 +36,7 @@ class VolumeFolders(Protocol):
         ...
 
     async def erase(self, volume: storage.PersistentVolume) -> None:
-        """Removes the volume's directory, with its data, its snapshots, and data copied from other nodes."""
+        """Removes everything that this node stores of the volume: its data, snapshots and copies."""
         ...
 
 
@@ -98,16 +98,18 @@ class VolumeProvisioner:
         if volume is None or not self._catalog.is_current or self._reconciled.get(name) is volume:
             return None
         if self._catalog.is_outdated(name):
-            # The master has sent an older version of the PersistentVolume than this node has saved, as after
-            # a restore from a backup. Wait until the master has updated its object from the node's.
+            # The master has sent an older version of the PersistentVolume than this node has seen before, as
+            # when the cluster was restored from a backup. Leave the volume alone until the master catches up.
             return None
         if volumes.is_marked_for_erasure(volume):
-            # Holders are the nodes with the data or a copy of it. Users are pods that may have it open.
-            is_due = self._node in volumes.holders(volume) and not self._catalog.users(name)
+            has_data_or_copy = self._node in volumes.holders(volume)
+            pods_using_volume = self._catalog.users(name)
+            is_due = has_data_or_copy and not pods_using_volume
         else:
-            # `node_of` is the node that stores the data. `why_held` returns why no pod may start with the
-            # volume, for example because its data is being moved to another node, or "" if pods may.
-            is_due = self._node == volumes.node_of(volume) and not volumes.why_held(volume)
+            stores_data = self._node == volumes.node_of(volume)
+            # A volume is on hold while no pod may start with it, for example while it moves to another node.
+            is_on_hold = bool(volumes.why_held(volume))
+            is_due = stores_data and not is_on_hold
         return volume if is_due else None
 
     async def _reconcile(self, name: str) -> None:
@@ -140,7 +142,8 @@ class VolumeProvisioner:
             await self._folders.erase(volume)
             report.erased = True
         elif why := self._catalog.why_erased(volume.metadata.name):
-            # The master still lists a volume that this node has already erased.
+            # This node has erased the volume, but the cluster was then restored from an older backup that
+            # lists it. Report that the data is gone, instead of creating an empty volume.
             raise VolumeFailure(why)
         else:
             report.has_quota = await self._folders.provide(volume)

@@ -1,8 +1,8 @@
-"""Mounts NFS exports and block devices for `pod_claims.py`, with the system's `mount` and `mkfs` programs.
+"""Mounts NFS exports and block devices for pods, with the system's `mount` and `mkfs` programs.
 
-The mounts exist in the mount namespace of the spawner (the node's container runtime), and end with it. Their
-mount points are outside the directories in which the agent keeps each pod's files. So when the agent deletes
-such a directory recursively, it cannot delete the data on an NFS server or a device.
+The mounts are made in the mount namespace of the spawner, the process that starts containers, and disappear
+with that namespace. The caller chooses mount points outside the pods' directories. The node agent deletes a
+pod's directory recursively, and would otherwise risk deleting the data on the NFS server or the device.
 """
 
 import os
@@ -66,8 +66,9 @@ def _is_blank(device: Path) -> bool:
 class SystemMounts:
     """Mounts file systems in the spawner's mount namespace.
 
-    `spawner_root` is the path prefix through which the agent sees that namespace's files, and `namespace` is
-    the path of the namespace itself, for nsenter. The methods block, and raise VolumeFailure and OSError.
+    The agent runs outside that namespace, and reaches its `/some/path` as `{spawner_root}/some/path`.
+    `namespace` is the namespace's file for `nsenter --mount`, or "" if the spawner has no mount namespace of
+    its own. The methods block, and raise VolumeFailure and OSError.
     """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:

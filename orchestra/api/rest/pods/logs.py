@@ -1,8 +1,8 @@
 """The REST handler of `pods/log`: streams a container's log as plain text or over a WebSocket.
 
-The log comes through `PodStreams` from the agent (the kubelet) on the pod's node. `assembly.py` registers the
-handler. A `RestCall` is an HTTP request with its parsed path (`target`) and its parsed `query`. For a missing
-parameter, the query's `text` returns "", `flag` returns False, and `number` returns None.
+The log comes through `PodStreams` from the node agent (Orchestra's kubelet) on the pod's node. A `RestCall`
+is an HTTP request with its parsed path (`target`) and its parsed `query`. For a missing parameter, the
+query's `text` returns "", `flag` returns False, and `number` returns None.
 """
 
 import base64
@@ -91,8 +91,8 @@ def log_options(query: Query, pod: str) -> logs.LogOptions:
             violations.append(Violation(name, f"Invalid value: {value}: must be {rule}"))
     if since and options.HasField("since_seconds"):
         why = "Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified"
-        # The first argument is the field's path, and "[]" stands for no single field.
-        violations.append(Violation("[]", why, "FieldValueForbidden"))
+        # The error concerns two fields, so it has the placeholder "[]" instead of a field's path.
+        violations.append(Violation(path="[]", message=why, reason="FieldValueForbidden"))
     if violations:
         raise invalid("PodLogOptions", pod, violations)
     return options
@@ -108,7 +108,8 @@ async def _log_data(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator
 
 
 async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIterator[bytes]) -> None:
-    # With `is_bulk`, closing waits for a slow client, which would otherwise lose the end of the log.
+    # `is_bulk` is the mode for large transfers. In it, `socket.close` gives a slow client more time to read
+    # the end of the log.
     socket = await request.websocket(protocol, is_bulk=True)
 
     async def send() -> None:

@@ -1,7 +1,7 @@
 """Describes a host's platform: its architecture, its C library and its Python version.
 
-`orchestra fleet`, which installs Orchestra on other machines over SSH, uses the platform to choose the wheels
-that it sends to a host. They may differ from those of the user's own computer.
+`orchestra fleet` installs Orchestra on other machines (hosts) over SSH. It sends each host the Python wheels
+for that host's platform, which need not be the platform of the computer that runs the command.
 """
 
 import sys
@@ -19,7 +19,7 @@ def format_version(version: tuple[int, ...]) -> str:
 
 @dataclass(frozen=True)
 class HostPlatform:
-    """A kind of host. Hosts of the same platform get the same files.
+    """The properties of a host that determine which wheels it can run.
 
     `libc_version` and `python` each consist of a major and a minor number.
     """
@@ -38,7 +38,7 @@ class HostPlatform:
 
     @property
     def runs_local_bytecode(self) -> bool:
-        """Whether the platform can run the bytecode that this process compiles."""
+        """Whether the platform's Python can use .pyc files that this process compiles."""
         return self.python == sys.version_info[:2] and not sys.flags.optimize
 
     def platform_tags(self) -> list[str]:

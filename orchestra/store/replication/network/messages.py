@@ -20,10 +20,10 @@ class Propose:
     to: int
     # Only the leader of this term accepts the commands, so that two leaders cannot both append one.
     term: int
-    # The sender will never resend a command with a lower number than this, so the leader can forget those.
+    # The sender will never resend a command with a lower sequence number than this. So the leader can drop
+    # the lower numbers from the set with which it detects duplicates.
     lowest_pending_sequence: int
-    # One number for each command, by which the leader detects duplicates. A member never reuses a number,
-    # not even after a restart.
+    # One sequence number for each command. A member never reuses a number, not even after a restart.
     sequences: Sequence[int]
     commands: Sequence[bytes]
     # A random number that identifies this run of the sender's process. The leader tracks the sequence numbers
@@ -35,9 +35,9 @@ class Propose:
 class ProposeRefused:
     """The leader has not appended these commands, and the sender should resend them shortly.
 
-    Only the leader of the Propose's term sends this. A member that is not, or no longer, that leader ignores
-    the Propose, because it cannot rule out that an earlier copy was appended. The sender then waits until it
-    applies an entry of a later term. By then, each command has either been applied or is permanently lost.
+    Only the leader of the Propose's term sends this, because only it knows whether it has appended the same
+    commands before. Any other member ignores the Propose. The sender then learns the outcome from the Raft
+    log: a command that was not applied before the first entry of a later term will never be applied.
     """
 
     frm: int
@@ -80,8 +80,8 @@ class LatencyProbe:
     to: int
     # When it was sent, in microseconds of the sender's monotonic clock.
     sent_us: int
-    # The sender's quorum latency, or 0 if unknown: the round-trip time within which enough voters answer it
-    # to form a majority with it.
+    # The sender's quorum latency, or 0 if unknown: the time that it needs to hear back from a majority, which
+    # includes itself. With three voters, that is the round-trip time to the nearer of the other two.
     latency_us: int
 
 
@@ -95,7 +95,8 @@ class LatencyEcho:
     sent_us: int
     # The quorum latency of the member that answers, or 0 if unknown.
     latency_us: int
-    # The duration of that member's slowest recent write of its log if its disk is slow, and otherwise 0.
+    # How long the answering member's slowest write to its Raft log took in the last minute. It is 0 if all
+    # those writes took less than a second.
     slow_write_ms: int = 0
 
 

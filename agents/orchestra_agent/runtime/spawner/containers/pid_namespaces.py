@@ -1,8 +1,8 @@
-"""Creates containers' PID namespaces, and lets the spawner (their parent process) fork into them.
+"""Creates containers' PID namespaces for the spawner, the process that starts containers.
 
-PID 1 of such a namespace is an image's program, or else a pause process, which only waits. A pause process
-runs a tiny program that the module `pause` generates. If that module has no machine code for this CPU
-architecture, `child.run_pause` runs `sleep` instead.
+PID 1 of such a namespace is either the container's own program, or a pause process, which only waits and so
+keeps the namespace alive. `child.run_pause` turns a forked child into a pause process. It executes a tiny
+binary that the module `pause` generates, or `sleep` if there is no such binary for this CPU architecture.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Self
 
+_NEW_NAMESPACE = -1
+
 
 @contextlib.contextmanager
 def _restoring_network_namespace() -> Iterator[None]:
@@ -37,7 +39,8 @@ def _restoring_network_namespace() -> Iterator[None]:
 class PidNamespaces(Serializable):
     """Creates PID namespaces with pause processes, and forks into them."""
 
-    # To upgrade, the spawner serializes its objects for its new version. This class is stored by this name.
+    # The spawner upgrades itself while containers keep running, and hands its objects to the new version in
+    # serialized form. This name identifies the class in that data.
     STATE_NAME = "Pids"
 
     def __init__(self, program: str) -> None:
@@ -72,7 +75,7 @@ class PidNamespaces(Serializable):
 
     @contextlib.contextmanager
     def entered(self, namespace: int) -> Iterator[None]:
-        """Puts the children that are forked inside `with` into this namespace, or with -1 into a new one.
+        """Puts the children forked inside `with` into `namespace`: a file descriptor, or _NEW_NAMESPACE.
 
         The spawner itself stays in its own: see setns(2), CLONE_NEWPID.
         """
@@ -107,10 +110,11 @@ class PidNamespaces(Serializable):
         A tag is a number that identifies a container. It is stored in the resource limit RLIMIT_LOCKS, which
         the kernel ignores, and which child processes inherit.
         """
-        resource.prlimit(pid, process_tags.RLIMIT_LOCKS, process_tags.limits_of(tag))
+        soft_and_hard_limit = process_tags.limits_of(tag)
+        resource.prlimit(pid, process_tags.RLIMIT_LOCKS, soft_and_hard_limit)
 
     def _start(self) -> int:
-        with self.entered(-1), contextlib.ExitStack() as stack:
+        with self.entered(_NEW_NAMESPACE), contextlib.ExitStack() as stack:
             if self.no_network >= 0:
                 stack.enter_context(_restoring_network_namespace())
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
@@ -120,15 +124,15 @@ class PidNamespaces(Serializable):
         def enter() -> None:
             if self.no_network >= 0:
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
-            # The pod's root user might lack permission to search the program's parent directories, so change
-            # to its directory first, and run it by a relative path.
+            # After `become_root`, this process may have no access to the directories above the pause program.
+            # So change to the program's directory now, and run it by a relative path.
             os.chdir(os.path.dirname(self.program) or "/")
             # This makes the process root in the pod's user namespace, without privileges on the node.
             users.become_root()
 
         program = f"./{pause.NAME}" if self.program else ""
         # A forked helper calls `enter`, creates the PID namespace, and forks the pause process as its PID 1.
-        return fork_pid_1(os.fork, enter, lambda: child.run_pause(program))
+        return fork_pid_1(fork=os.fork, enter=enter, run=lambda: child.run_pause(program))
 
     def keep_spare(self) -> None:
         """Starts a pause process for the next container. If that fails, `new` starts one when needed."""

@@ -1,17 +1,17 @@
 """Mounts volumes in a container's root, between fork and exec, in its own mount namespace.
 
-It runs after the change to the container's root, but before the node's root is unmounted in that namespace.
+It runs after `pivot_root(".", ".")`. Paths already resolve in the container's root then. But that call leaves
+the old root (the node's files) mounted on top of `/`, and the caller unmounts it only afterwards.
 
-A missing mount point is created in the container's writable layer, or in the volume `above` it: the last
-mounted volume that contains its path. A container without an image runs on the node's own files, where the
-mount point's parent directory may be read-only. That directory is then "mirrored": it is covered with a small
-writable tmpfs, into which each of its entries is bind-mounted (symlinks are copied).
+A missing mount point is created in the enclosing volume, if one is mounted above that path, or else in the
+container's writable layer. Unlike Kubernetes, Orchestra can also run a container without an image, on a view
+of the node's files. There the directory that needs the new mount point may be read-only. It is then
+"mirrored": covered with a writable tmpfs, into which its entries are bind-mounted (symlinks are copied).
 
 A `MountSpec` mounts the path `source` at `target`. The source is the volume's directory, `volume`, or a path
-in it. `in_image` means that the container's root is an image and not the node's own files. `follows_host` is
-mountPropagation HostToContainer, and `is_bidirectional` is Bidirectional. `is_recursive` means that
-`read_only` also applies to the mounts below the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC.
-Its `kind` is one of these:
+in it. `in_image` is false for a container without an image. `follows_host` is mountPropagation
+HostToContainer, and `is_bidirectional` is Bidirectional. `is_recursive` means that `read_only` also applies
+to the mounts below the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC. Its `kind` is one of:
 
 - "node" for a hostPath, and "remote" for an NFS export or a block device that is mounted for the pod;
 - "disk" and "memory" for an emptyDir;
@@ -33,14 +33,15 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID, MS_RDONLY, MS_REC
 
-# A read-only directory with more entries is refused: each of them would take a mount.
+# The most entries that a mirrored directory may have, because each of them takes a mount.
 _ENTRIES_MAX = 2048
 # The files in /proc that a volume may cover, as lxcfs does. Source: runc's checkProcMount.
 _IN_PROC = (
     "cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime",
     "sys/crypto/fips_enabled", "sys/kernel/ns_last_pid",
 )  # fmt: skip
-# A volume at one of these paths replaces the runtime's own mount, which would otherwise show in /proc/mounts.
+# The container already has default mounts at these paths. Such a mount is unmounted before a volume takes its
+# path, so that /proc/mounts does not list both.
 _REPLACED = ("/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/sys", "/sys/fs/cgroup")
 # Values of MountSpec.kind.
 _WRITTEN_BY_AGENT = ("files", "secrets", "token")
@@ -64,7 +65,11 @@ class _MountedVolume:
 
     @property
     def allows_mount_points(self) -> bool:
-        """Whether this volume is read-only, but may be made writable briefly to create a mount point."""
+        """Whether this volume is read-only, but may be made writable briefly to create a mount point.
+
+        That is allowed for the pod's temporary volumes, such as an emptyDir or a whole ConfigMap, and for a
+        volume at /dev in an image.
+        """
         mount = self.mount
         is_written_by_agent = mount.kind in _WRITTEN_BY_AGENT and mount.source == mount.volume
         return mount.read_only and (
@@ -106,9 +111,9 @@ def mount_all(sources: Sequence[tuple[int, MountSpec]]) -> None:
                 with contextlib.suppress(OSError):
                     syscalls.unmount(path)
             folder, name = os.path.split(path)
-            with _opened(folder) as above:
+            with _opened(folder) as parent:
                 # A symlink in the last component is not followed here.
-                syscalls.attach_mount(fd, f"{above}/{name}")
+                syscalls.attach_mount(fd, f"{parent}/{name}")
             mounted_so_far.append(_MountedVolume(fd, mount, path))
             _set_options(mounted_so_far[-1])
     close_all({fd for fd, _ in (*sources, *wanted)})
@@ -122,7 +127,7 @@ def _set_options(mounted: _MountedVolume) -> None:
     else:
         propagation = syscalls.MS_SLAVE if mount.follows_host else syscalls.MS_PRIVATE
     syscalls.mount("", opened, "", propagation | MS_REC)
-    # The kubelet mounts its tmpfs volumes with neither nosuid nor nodev.
+    # Clear nosuid and nodev on volumes in a tmpfs, to match Kubernetes, which sets neither on them.
     clear = MS_NOSUID | MS_NODEV if mount.in_image and mount.kind in _IN_MEMORY else 0
     add = MS_RDONLY if mount.read_only and not mount.is_recursive else 0
     if add or clear:
@@ -136,31 +141,35 @@ def _prepare_mount_point(
     mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]
 ) -> str:
     """Finds or creates a mount point. Returns its path without symlinks, or "" to skip the mount."""
-    if link := _replace_key(mount, is_directory, mounted_so_far):
+    if link := _handle_mount_at_key(mount, is_directory, mounted_so_far):
         return link
-    # The root has changed, so this follows the container's own symlinks.
+    # This follows symlinks within the container's root.
     path = os.path.realpath(mount.target)
     _check_target(path, mount)
-    above = next((each for each in reversed(mounted_so_far) if each.contains(os.path.dirname(path))), None)
+    enclosing = next(
+        (each for each in reversed(mounted_so_far) if each.contains(os.path.dirname(path))), None
+    )
     if os.path.exists(path):
         if os.path.isdir(path) != is_directory:
             wanted, found = ("directory", "file") if is_directory else ("file", "directory")
             raise NotADirectoryError(
                 errno.ENOTDIR, f"a {wanted} cannot be mounted at {mount.target}, which is a {found}"
             )
-        # An image's VOLUME inside a persistent volume is skipped if the path has data. Before Orchestra 0.5.0
-        # the container's program wrote there, and a mount would hide that data.
+        # Orchestra before 0.5.0 mounted nothing at an image's VOLUME, so the program's files at that path
+        # went into the enclosing persistent volume. Skip the mount if it would hide such files.
         is_persistent = (
-            above is not None and above.mount.kind in ("node", "remote") and not above.mount.read_only
+            enclosing is not None
+            and enclosing.mount.kind in ("node", "remote")
+            and not enclosing.mount.read_only
         )
         has_data = mount.kind == image_volumes.KIND and is_persistent and is_directory and os.listdir(path)
         return "" if has_data else path
     # This raises an error that names the component of the path that is a file, if there is one.
     _existing_parent(path)
-    if above is not None and above.allows_mount_points:
-        with above.writable():
+    if enclosing is not None and enclosing.allows_mount_points:
+        with enclosing.writable():
             _make(path, is_directory)
-    elif above is not None and mount.in_image:
+    elif enclosing is not None and mount.in_image:
         try:
             _make(path, is_directory)
         except OSError as error:
@@ -171,37 +180,44 @@ def _prepare_mount_point(
                 return ""
             raise OSError(
                 errno.EROFS,
-                f"cannot make the mount point {mount.target}: the volume at {above.mount.target} is a "
-                f"read-only file system. Create {path.removeprefix(above.path)[1:]} in that volume",
+                f"cannot make the mount point {mount.target}: the volume at {enclosing.mount.target} is a "
+                f"read-only file system. Create {path.removeprefix(enclosing.path)[1:]} in that volume",
             ) from None
     else:
         _make_mount_point(path, is_directory)
     return path
 
 
-def _replace_key(mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]) -> str:
-    """Makes room for a mount at a path where a ConfigMap or Secret volume has a key.
+def _handle_mount_at_key(
+    mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]
+) -> str:
+    """Handles a mount whose target is at or below a key's file in a ConfigMap or Secret volume.
 
-    The key's file is a symlink into `..data`, whose contents the volume's next update deletes. A mount that
-    followed the symlink would be lost then. So:
+    As in Kubernetes, that file is a symlink into the directory `..data`, which each update of the volume
+    replaces. A mount that followed the symlink would be lost at the next update. So:
 
-    - To mount a file at the key, this returns the symlink's own path as the mount point.
-    - To mount a directory at the key, or anything below it, this replaces the symlink by an empty directory.
+    - For a file that is mounted at the key, this returns the symlink's own path, to use as the mount point.
+    - For a directory at the key, or any mount below the key, it replaces the symlink with an empty directory,
+      and returns "".
 
-    Except in the first case it returns "", and the caller finds or creates the mount point as usual.
+    It also returns "" for all other mounts. The caller then finds or creates the mount point as usual.
     """
-    above = next(
+    enclosing = next(
         (each for each in reversed(mounted_so_far) if mount.target.startswith(f"{each.mount.target}/")), None
     )
-    if above is None or above.mount.kind not in _WRITTEN_BY_AGENT or not above.allows_mount_points:
+    if (
+        enclosing is None
+        or enclosing.mount.kind not in _WRITTEN_BY_AGENT
+        or not enclosing.allows_mount_points
+    ):
         return ""
-    name, _, rest = mount.target.removeprefix(f"{above.mount.target}/").partition("/")
-    link = f"{above.opened}/{name}"
+    name, _, rest = mount.target.removeprefix(f"{enclosing.mount.target}/").partition("/")
+    link = f"{enclosing.opened}/{name}"
     if name.startswith("..") or not os.path.islink(link):
         return ""
     if not rest and not is_directory:
-        return f"{above.path}/{name}"
-    with above.writable():
+        return f"{enclosing.path}/{name}"
+    with enclosing.writable():
         os.unlink(link)
         os.mkdir(link)
     return ""
@@ -210,12 +226,14 @@ def _replace_key(mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[
 def _check_target(path: str, mount: MountSpec) -> None:
     """Refuses a mount at `/`, and most mounts at or below /proc.
 
-    The node's root is still mounted at `/`, and a volume on top of it would be unmounted in its place. A
-    volume in /proc could fake the /proc/self/fd links through which later volumes are mounted.
+    After the volumes are mounted, the topmost mount at `/` is unmounted, to remove the old root that
+    pivot_root has left there. A volume at `/` would be unmounted instead, and the node's files would stay.
+
+    A volume in /proc could fake the /proc/self/fd links through which later volumes are mounted.
     """
     is_in_proc = f"{path}/".startswith("/proc/") and path.removeprefix("/proc/") not in _IN_PROC
-    is_proc_of_node = mount.in_image and mount.kind == "node" and mount.source == path == "/proc"
-    if path == "/" or (is_in_proc and not is_proc_of_node):
+    is_host_path_of_proc = mount.in_image and mount.kind == "node" and mount.source == path == "/proc"
+    if path == "/" or (is_in_proc and not is_host_path_of_proc):
         raise PermissionError(errno.EPERM, f"a volume cannot be mounted at {path}: change its mountPath")
 
 
@@ -223,8 +241,8 @@ def _check_target(path: str, mount: MountSpec) -> None:
 def _opened(path: str, *, make: bool = False) -> Iterator[str]:
     """Opens a path that has no symlinks, and yields a /proc/self/fd path for it. Raises: OSError.
 
-    With `make`, it creates missing directories. Symlinks are refused because the node's root is still
-    mounted, and another container of the pod may put a symlink to it into a volume at any time.
+    With `make`, it creates missing directories. Symlinks are refused because another container of the pod
+    may create one in a shared volume at any time, to redirect a mount into the old root (the node's files).
     Source: CVE-2021-30465.
     """
     fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
@@ -233,8 +251,9 @@ def _opened(path: str, *, make: bool = False) -> Iterator[str]:
             if make:
                 with contextlib.suppress(FileExistsError):
                     os.mkdir(name, dir_fd=fd)
-            fd, above = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=fd), fd
-            os.close(above)
+            parent_fd = fd
+            fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent_fd)
+            os.close(parent_fd)
             if name == ".." or stat.S_ISLNK(os.fstat(fd).st_mode):
                 raise OSError(errno.ELOOP, f"{path} has changed while a volume was mounted there")
         yield f"/proc/self/fd/{fd}"
@@ -296,6 +315,7 @@ def mirror_read_only(directory: str, mount_point: str) -> None:
     """
     mirror(directory, mount_point)
     syscalls.mount_read_only(mount_point)
+    # Make the tmpfs itself writable again. The bind mounts in it stay read-only.
     syscalls.mount(
         "", mount_point, "", syscalls.MS_BIND | syscalls.MS_REMOUNT | syscalls.MS_NOSUID | syscalls.MS_NODEV
     )

@@ -1,4 +1,4 @@
-"""Decides whether a Job has succeeded or failed, from the counts of its pods. `jobs.plan` calls this.
+"""Decides for the Job controller whether a Job has succeeded or failed, from the counts of its pods.
 
 The reasons and messages are exactly those of Kubernetes, because programs match them.
 """
@@ -40,11 +40,11 @@ def decide_outcome(
 
 def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:
     """Returns the reason and the message if the Job has failed."""
-    # `new_endings` has the pods that have ended since the Job's status was written. `tally.failed` and
-    # `tally.succeeded` already count them. FAIL_JOB means that the pod matches a podFailurePolicy rule with
-    # the action FailJob, and `matched_rule` is a message that describes this rule.
+    # `new_endings` has a record for each pod that has ended since the Job's status was written.
+    # `tally.failed` and `tally.succeeded` already count these pods.
     for ending in tally.new_endings:
         if ending.verdict is PodVerdict.FAIL_JOB:
+            # The pod matches a podFailurePolicy rule with the action FailJob. `matched_rule` is a message.
             return "PodFailurePolicy", ending.matched_rule
     # With restartPolicy OnFailure, the failures of containers in running pods also count against the limit.
     if max(tally.failed, sum(map(container_failure_count, active))) > spec.backoffLimit:

@@ -18,7 +18,7 @@ class PoolObserved:
     """The pool of addresses and their use, from the point of view of one Service."""
 
     spans: Sequence[Span]
-    # Describes the other object that uses an address, such as "node a". Returns "" if there is none.
+    # Names the other Service or the node that uses an address, as in "node worker-1". Returns "" for none.
     other_user_of: Callable[[Address], str]
     # Returns whether some Service requests an address as its loadBalancerIP.
     is_requested: Callable[[Address], bool]
@@ -33,7 +33,8 @@ def needs_pool_address(service: core.Service) -> bool:
 
 def parse_addresses(texts: Iterable[str]) -> list[Address]:
     """Parses the texts as IP addresses, and skips the invalid ones."""
-    return [ip_address(text) for text in texts if text and not ip_problem(text)]
+    # `ip_problem` returns a validation error, or None for a valid address.
+    return [ip_address(text) for text in texts if text and ip_problem(text) is None]
 
 
 def ingress_addresses(service: core.Service) -> list[Address]:
@@ -51,8 +52,8 @@ def is_within(address: Address, spans: Iterable[Span]) -> bool:
 def has_foreign_ingress(service: core.Service, own_spans: Sequence[Span]) -> bool:
     """Whether another controller has given the Service a host name, or an address outside `own_spans`.
 
-    `own_spans` are the spans of the pool. After the flag has changed, they also include the previous spans,
-    because Services may still have addresses from those.
+    `own_spans` are the spans from which this controller may have assigned an address: those of the current
+    `--load-balancer-pool`, and, after that flag was changed, those of its previous value.
     """
     addresses = ingress_addresses(service)
     if len(addresses) < len(service.status.loadBalancer.ingress):

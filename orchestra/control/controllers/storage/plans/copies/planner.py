@@ -5,13 +5,13 @@ may also have a replica, a periodic copy on a second node, to which it fails ove
 
 The volume copy controller calls `plan`, which is pure, with the volume's current state (`VolumeObserved`). In
 order of priority, a step belongs to a failover, to the clean-up of outdated data on nodes, to a task, or to
-the periodic replication. The step `Wait` means that there is nothing to do until a given time, or with None
-until something changes.
+the periodic replication. The step `Wait` means that there is nothing to do until the time `until_ns`. If that
+is None, there is nothing to do until the volume's state changes.
 
 Three rules keep the data safe:
 
 1. A task or a failover is recorded in an annotation of the PersistentVolume before any node acts on it.
-2. The volume's node changes only after the new node has a complete copy in place as the volume's data.
+2. The volume is assigned to a new node only after that node has a complete copy, ready for pods to mount.
 3. The old node removes its data only after that change.
 """
 
