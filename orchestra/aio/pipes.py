@@ -8,8 +8,7 @@ import asyncio
 from collections import deque
 from typing import Final
 
-# The most bytes that one message to a node agent carries, and that a Pipe holds before its writer should
-# wait.
+# The maximum size of one read, and the number of buffered bytes at which a Pipe counts as full.
 PIPE_CHUNK_BYTES: Final = 256 << 10
 
 

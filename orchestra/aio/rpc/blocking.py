@@ -1,8 +1,8 @@
 """A minimal gRPC client on a blocking socket, for calls with one request message. It does not use asyncio.
 
 Short commands such as `orchestra get` use it, because importing asyncio takes longer than the command itself.
-Every failure but a refused connection raises `BlockingCallError`. The caller then repeats the call with the
-asyncio client (`channel.open_channel`), which can fail over, retry and decode errors.
+It never retries, and most failures raise `BlockingCallError`. Where that is safe, the CLI then repeats the
+call with the asyncio client (`channel.open_channel`), which can fail over, retry and decode errors.
 
 The module `causes` has the messages that tell users why a connection has failed.
 """
@@ -69,7 +69,7 @@ class BlockingChannel:
     ) -> None:
         """Connects to HOST:PORT. `seconds` holds the timeouts for connecting and for a response.
 
-        has_others: the caller can fail over to other servers, so a silent server is given up sooner.
+        has_others: the caller has other servers to try, so use shorter timeouts if this one is silent.
         """
         connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
         # The timeout of one read. `_exchange` sets it to `_seconds` once the server has sent its first bytes.
@@ -104,7 +104,8 @@ class BlockingChannel:
                 name = tls.server_name.encode() if tls.server_name.isascii() else tls.server_name
                 self._socket = client_context(tls).wrap_socket(plain, server_hostname=name)
             except ssl.SSLError as error:
-                raise BlockingCallError(cause_of(error, server_side=False)) from error
+                explanation = cause_of(error, server_side=False)
+                raise BlockingCallError(explanation) from error
             except OSError as error:
                 raise BlockingCallError("it has ended the TLS handshake") from error
 
@@ -136,7 +137,7 @@ class BlockingChannel:
             raise BlockingCallError("no valid response arrived") from error
 
     def stream(self, method: str, request: bytes, metadata: Metadata = ()) -> Iterator[bytes]:
-        """Sends the first request of a bidirectional streaming call, and yields the responses.
+        """Starts a bidirectional streaming call, sends one request on it, and yields the responses.
 
         The call has no deadline, but pings detect a server that stops responding. To cancel it, close the
         channel.
@@ -169,7 +170,7 @@ class BlockingChannel:
         )
         # A gRPC message's prefix has the flag "compressed", here 0, and the length.
         sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=is_unary)
-        # The buffer splits the response into messages, which may be compressed. `single` demands exactly one.
+        # The buffer splits the response into gRPC messages. With `single`, it accepts exactly one message.
         return _Response(
             stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
         )
@@ -190,6 +191,7 @@ class BlockingChannel:
         for kind, stream, value, ended in http2.receive(data, time.monotonic()):
             if stream is call.stream and call.trailers is None:
                 call.handle_event(kind, value, ended)
+        # `receive` does not raise an HTTP/2 connection error, but stores it in `failure`.
         if http2.failure is not None:
             raise http2.failure
 
@@ -204,7 +206,7 @@ class _Response:
         self._has_headers = False
 
     def handle_event(self, kind: int, value: Any, ended: bool) -> None:
-        """Handles one HTTP/2 event of the stream. Raises: BlockingCallError, BadMessage, StreamFailure.
+        """Handles one HTTP/2 event of the stream. Raises: BlockingCallError, BadMessage, Http2Error.
 
         `value` is the bytes of DATA or the decoded block of HEADERS. `ended` says that the server will send
         nothing more on the stream. WRITABLE only reports that our queued data has been sent.
@@ -212,8 +214,8 @@ class _Response:
         if kind == DATA and self._has_headers and not ended:
             self.messages.receive(value)
         elif kind == HEADERS and ended:
-            # `first` marks gRPC's Trailers-Only response, which has no separate headers.
-            self.trailers = Trailers(value.fields, first=not self._has_headers)
+            is_trailers_only_response = not self._has_headers
+            self.trailers = Trailers(value.fields, first=is_trailers_only_response)
         elif kind == HEADERS and not self._has_headers:
             # `code` is set only if the HTTP status or the content type is not that of a gRPC response.
             if ResponseHeaders(value.fields).code is not None:

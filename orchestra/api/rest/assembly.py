@@ -31,15 +31,15 @@ def rest_api(
     contact_problem: returns why this master has lost contact with the other masters, or "" if it has not.
     The default, `str`, always returns "".
     """
-    # REST and gRPC watches count toward one limit, in `open_watches`. `outbound` makes the requests to
-    # aggregated API servers.
+    # `open_watches` counts and limits the master's watches, REST and gRPC together. `outbound` is the HTTP
+    # client for requests to aggregated API servers.
     routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
     api = RestApi(routes, gate, contact_problem)
 
     async def metrics() -> Metrics:
         collected = await server.metrics()
-        # `all_metrics` is set if the master runs as several processes. `collected` then already includes the
-        # REST metrics of all of them.
+        # `all_metrics` is not None if the master runs as several processes. `collected` then already includes
+        # the REST metrics of all of them.
         if server.all_metrics is None:
             api.add_metrics(collected)
         return collected
@@ -57,8 +57,8 @@ def rest_api(
         add_tokens(routes, objects, gate)
     # The subresources of pods that need a stream to a node, such as `log` and `exec`.
     add_pod_streams(routes, objects, server.pod_streams)
-    # The routes that serve the agents' measurements, such as those of metrics.k8s.io.
+    # The resource usage that node agents measure, served for example as metrics.k8s.io.
     add_monitoring(routes, objects, server.usage, server.pod_streams)
-    # The views that the leader computes for the dashboard.
+    # Orchestra's own /insight/v1, which gives its web dashboard a cluster overview, diagnoses and history.
     add_insight(routes, server.insight)
     return api

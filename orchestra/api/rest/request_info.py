@@ -15,8 +15,9 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import parse_duration_ns
 
 _PARAMETERS_MAX: Final = 10_000
-# A longer query is not cached. A duration parameter has the same limit, beyond which it is invalid.
+# A longer query is not cached.
 _CACHED_CHARS_MAX: Final = 512
+_DURATION_CHARS_MAX: Final = 512
 # In /namespaces/NAME/X, these values of X are subresources of the Namespace, not resources within it.
 _NAMESPACE_SUBRESOURCES: Final = ("status", "finalize")
 _VERBS: Final = {
@@ -73,7 +74,7 @@ class Query:
         text = self.text(name)
         if not text:
             return 0
-        if len(text) <= _CACHED_CHARS_MAX:
+        if len(text) <= _DURATION_CHARS_MAX:
             with suppress(ValueError):
                 return parse_duration_ns(text) / NS_PER_SECOND
         raise BadRequest(
@@ -125,6 +126,7 @@ def parse_target(method: str, target: str) -> RequestTarget:
         return RequestTarget("get" if method == "HEAD" else method.lower(), unquote(path), query)
     version = parts[index - 1]
     verb = _VERBS.get(method) or method.lower()
+    # Kubernetes' deprecated form of a watch has a path such as /api/v1/watch/pods.
     is_legacy_watch = parts[index] == "watch" and verb == "get" and len(parts) > index + 1
     if is_legacy_watch:
         index += 1

@@ -6,9 +6,10 @@ Their argument `options_kind` is Kubernetes' name for those parameters, such as 
 in errors.
 
 `call.target` has the namespace, name and subresource from the URL path, and `call.resource` describes the
-requested API version of the resource. `resource.stored` is the kind under which that version is stored, and
-`resource.to_stored` converts an object to that kind. `renderer.conversion_target` is the version to which
-custom objects must be converted for the response, if any.
+requested API version of the resource. The store keeps each kind in one version only: `resource.stored` is
+that kind, and `resource.to_stored` converts an object to it. `renderer.conversion_target` is set if the
+response's custom objects must first be converted to the requested version, which `converted_after_write`
+does. STATUS and TABLE stand for Kubernetes' response kinds Status and Table.
 """
 
 from collections.abc import Sequence
@@ -106,7 +107,7 @@ class WriteHandlers:
         renderer = ObjectRenderer(call, self._objects.clock)
         write_options = parse_write_options(call, "UpdateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
-        obj = await call.read_object("UpdateOptions")
+        obj = await call.read_object(options_kind="UpdateOptions")
         call.apply_url_to(obj)
         updated, is_new = await self._objects.put(
             call.resource.to_stored(obj),
@@ -138,8 +139,8 @@ class WriteHandlers:
                 why = "Forbidden: may not be specified for non-apply patch"
                 raise invalid_options("PatchOptions", "force", why, "FieldValueForbidden")
             if len(await call.read_body()) > SMALL_BODY_BYTES:
-                # Each kind limits how many JSON values a patch may have. Check that here, because the store
-                # parses the patch with one general limit, which is higher for most kinds.
+                # A small body needs no check. A larger one must not have more JSON values than an object of
+                # this kind may have. The store does not enforce that limit when it parses the patch.
                 await call.decode_body(check_patch_json)
             patched = await self._objects.patch(
                 *object_key,
@@ -205,10 +206,10 @@ class WriteHandlers:
         kind = call.resource.stored
         write_options = parse_write_options(call, "DeleteOptions")
         options = await parse_delete_options(call)
-        # The delete always works on the newest state, but invalid list options still fail the request.
-        # `list_revision` is called only because it validates them.
+        # The delete always works on the newest state. `list_revision` is called only so that an invalid
+        # resourceVersion or resourceVersionMatch fails the request, as it would fail a list.
         token = call.query.text("continue")
-        list_revision(call, 0, token)
+        list_revision(call, limit=0, token=token)
         if token:
             raise BadRequest("a delete of a collection takes no continue token")
         # The deleted objects are kept serialized, which takes a fifth of the memory.
@@ -224,14 +225,14 @@ class WriteHandlers:
             **selector_arguments(call),
         )
         for first in range(0, len(items), _DELETED_BATCH_SIZE):
-            # Long responses share a time budget per iteration of the event loop. This waits if it is spent.
+            # Lets other tasks run if rendering responses has taken too much of this event loop iteration.
             await yield_if_due(for_response=True)
             part = slice(first, first + _DELETED_BATCH_SIZE)
             # `kind.message` is the kind's protobuf class.
             batch: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
             if renderer.conversion_target:
                 batch = await self._objects.converted_after_write(batch, call.resource, call.warn)
-            # The store keeps metadata.managedFields compressed, so they are expanded for the client.
+            # `with_expanded_fields` converts metadata.managedFields from the store's compact form.
             items[part] = [
                 with_expanded_fields(await redact_deleted_secret(kind, obj)).SerializeToString()
                 for obj in batch
@@ -259,7 +260,7 @@ class WriteHandlers:
         response_format = call.negotiate_format()
         write_options = parse_write_options(call, "UpdateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
-        scale: autoscaling.Scale = await call.read_object("UpdateOptions")
+        scale: autoscaling.Scale = await call.read_object(options_kind="UpdateOptions")
         call.apply_url_to(scale)
         scale = await self._objects.update_scale(
             call.resource.stored, scale, dry_run=dry_run, write_options=write_options
@@ -332,19 +333,19 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
         manager = "".join(filter(str.isprintable, program)) or "unknown"
     validation = call.field_validation(options_kind)
     parameters = tuple((each, call.query.text(each)) for each in _WEBHOOK_PARAMETERS if each in call.query)
-    # The same as `call.resource`, but None if the route has no stored resource.
+    # `call.resource` would raise on a route that has no stored kind, whereas this is then None.
     resource = call.route.resource
-    # Responses to Terraform omit Orchestra's own annotations, or it would plan to remove them. Its updates
-    # therefore lack them, so the store is told to keep them. For other clients, `hidden` is empty.
+    # Terraform plans to remove any annotation that its configuration lacks. So the annotations that Orchestra
+    # adds to objects are hidden from it, and are missing from its updates. `hidden` names them, so that the
+    # store keeps them. It is empty for all other clients.
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,
-        # Validate exactly as Kubernetes does. Without `strict`, the store tolerates some invalid objects that
-        # Orchestra 0.4.0 accepted, for the existing clients of Orchestra's own gRPC API.
+        # Validate exactly as Kubernetes does. Only Orchestra's own gRPC API and controllers are more lenient.
         strict=True,
         unknown_fields=validation,
         warn=call.warn,
-        # The API group and version in which a patch is written.
+        # The API group and version that the client uses, which may differ from the stored ones.
         view=resource,
         parameters=parameters,
         hidden_annotations=hidden,

@@ -1,8 +1,9 @@
 """Formats the members of the cluster's Raft group, for `orchestra member` and `orchestra cluster-info`.
 
-Each member is a master (control plane server). It is `started` if it has run at least once. It has addresses
-for the other masters (`peer_addresses`), for the cluster's API, and for etcd's API if it serves that too. If
-it has a problem, `reason` is a code for programs, and `problem` is a sentence for people.
+Each member is a master (control plane server). `member.started` is true if it has run at least once. It has
+addresses for the other masters (`peer_addresses`) and for the cluster's API. A master can also serve an
+etcd-compatible API, at `etcd_address`. If it has a problem, `reason` is a code for programs, and `problem` is
+a sentence for people.
 """
 
 from collections.abc import Sequence
@@ -30,7 +31,8 @@ def status(member: api.ClusterMember) -> str:
         return "unstarted"
     if member.reason and member.reason != UNREACHABLE:
         return member.reason
-    # `active` is whether the leader has recently heard from the member. Only the leader sets it.
+    # `active` is whether the leader has recently heard from the member. It is absent unless the list of
+    # members comes from the leader.
     return "unreachable" if member.HasField("active") and not member.active else "started"
 
 

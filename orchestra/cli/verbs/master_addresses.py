@@ -18,18 +18,19 @@ async def reachable_master_addresses(session: Session) -> list[str]:
     If the configuration has fewer than two, the addresses that the masters advertise are added.
     Raises: UsageError if there is no TCP address at all.
     """
+    # `options` has the command line's flags, and `settings` the user's configuration.
     # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.
     configured = [
         check_address(each.strip()) for each in session.options.master or session.settings.server.split(",")
     ]
     addresses = [each for each in configured if not each.startswith("unix:")]
     if len(addresses) < 2 and not session.options.master:
-        # `members` lists the masters' Raft group. Most users lack the permission for that (Forbidden), and
-        # masters that use an external etcd have no Raft group of their own (NotSupported).
+        # `members` lists the masters, as members of the Raft group that stores the cluster's data. It raises
+        # Forbidden for most users, and NotSupported if the cluster stores its data in an external etcd.
         with contextlib.suppress(Forbidden, NotSupported):
             members = [each.api_address for each in (await session.client.members()).members]
             if len(members) > 1 or not addresses:
-                # A remote master's loopback address is useless here.
+                # A remote master's loopback address is useless here. `is_loopback` is also true of unix:PATH.
                 is_local_cluster = all(map(is_loopback, configured))
                 reachable = [each for each in members if each and (is_local_cluster or not is_loopback(each))]
                 addresses += [each for each in reachable if not each.startswith("unix:")]

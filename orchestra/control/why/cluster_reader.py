@@ -23,8 +23,8 @@ from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.pb import core, meta
 from orchestra.pb import metrics_v1_pb2 as metrics
 
-# The timeout for usage queries. After four seconds a master stops waiting for an agent (a node's daemon, like
-# the kubelet), and returns the usage from the other nodes.
+# The timeout for usage queries. It exceeds the four seconds that a master waits for the node agents
+# (Orchestra's kubelets) before it returns the usage of the nodes that have answered.
 _MEASURING_SECONDS: Final = 6.0
 # If the user may not list one of these kinds, the simulation lacks data that the scheduler's filters use.
 _ESSENTIAL: Final = (
@@ -104,7 +104,7 @@ class ClusterReader:
             try:
                 page = await self.access.client.list(kind, namespace, limit=self._limit)
             except (Forbidden, BadRequest):
-                # A master that still runs Orchestra 0.4.0 answers BadRequest for a kind that was added later.
+                # A master of an older release answers BadRequest for a kind that it does not know.
                 self._forbidden.add(kind)
             else:
                 if page.continue_:
@@ -145,6 +145,7 @@ class ClusterReader:
             try:
                 for node in await self.access.client.node_usage(timeout=_MEASURING_SECONDS):
                     if node.HasField("disk_free_bytes"):
+                        # `space` tracks how much room each node has for the volumes that are kept on it.
                         self.storage.space.record_free_bytes(node.name, node.disk_free_bytes)
             except ApiError:
                 self.note("The free space of the nodes' disks could not be read, so only their sizes count.")
@@ -163,8 +164,8 @@ class ClusterReader:
         pods = await self.stored(kinds.POD)
         if not self.may_list(kinds.POD):
             pods = [pod for namespace in namespaces for pod in await self.pods(namespace)]
-        # Namespace selectors can match NAME_LABEL, which is kubernetes.io/metadata.name. So each namespace
-        # gets that label, even if the user may not read it, or it does not exist yet.
+        # Namespace selectors can match NAME_LABEL, which is kubernetes.io/metadata.name. A namespace that the
+        # user may not read, or that does not exist yet, is represented by an object with only that label.
         labelled = {name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in namespaces}
         labelled |= {each.metadata.name: each for each in await self.with_manifests(kinds.NAMESPACE)}
         for name, namespace in labelled.items():
@@ -178,14 +179,15 @@ class ClusterReader:
             quotas=await each_namespace(kinds.RESOURCE_QUOTA),
             limit_ranges=await each_namespace(kinds.LIMIT_RANGE),
         )
-        # The kinds that the user may not list are "hidden". All but nodes and pods are about storage.
+        # `hidden` names the essential kinds that the user may not list.
         snapshot.hidden = [kind.plural for kind in _ESSENTIAL if not self.may_list(kind)]
+        # Without claims, volumes or StorageClasses, storage cannot be simulated.
         is_storage_hidden = bool(set(snapshot.hidden) - {"nodes", "pods"})
         snapshot.storage = None if is_storage_hidden else self.storage
         return snapshot
 
     async def usages(self, namespace: str, labels: str, nodes: Sequence[str]) -> Usages:
-        """Returns the CPU and memory usage of pods, by uid, as far as their agents answer.
+        """Returns the CPU and memory usage of pods, by uid. Pods on unresponsive nodes are left out.
 
         It covers the pods in `namespace` that match the selector `labels` (if not empty), and all pods on
         `nodes`.
@@ -201,6 +203,6 @@ class ClusterReader:
                 usage_by_uid.update({pod.uid: pod.usage for pod in answer.pods})
 
         requests = [measure(namespace, labels=labels)] if labels else []
-        requests += [measure("", fields=f"spec.nodeName={node}") for node in nodes]
+        requests += [measure(namespace="", fields=f"spec.nodeName={node}") for node in nodes]
         await self.access.gather(requests)
         return usage_by_uid

@@ -4,10 +4,10 @@ The first command diagnoses problems, and the second installs a cluster on hosts
 machine's description (`MachineFacts`), and yields findings: a problem with its remedy, and perhaps a `fix`,
 a shell command that applies the remedy.
 
-A wrong clock is only a warning and never fatal, because neither Raft nor the cluster's certificates depend on
-the clocks. A `ClockOffset` says how far a machine's clock is ahead of the local clock, that of the computer
-that runs the command. It is a range, because the exact moment of the reading is unknown.
-`facts.time_settings` has the lines that `timedatectl show` prints.
+A wrong clock is only a warning: Raft does not use the time of day, and Orchestra's certificates are valid
+from 1970 to 9999. A `ClockOffset`, such as `facts.clock`, says how far a machine's clock is ahead of the
+local clock, that of the computer that runs the command. It is a range, because the exact moment of the
+reading is unknown. `facts.time_settings` has the lines that `timedatectl show` prints.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,11 +18,11 @@ from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.printers.ages import human_duration
 
-# How far a clock may be off. Masters' clocks timestamp objects and start CronJobs. Those of other machines
-# only timestamp logs.
+# How far a clock may be off. The clocks of masters (control plane servers) timestamp objects and start
+# CronJobs. Those of other machines only timestamp logs.
 _MASTER_SKEW_SECONDS_MAX: Final = 2
 _OTHER_SKEW_SECONDS_MAX: Final = 30
-# How far a clock may lag behind the machine's own files. A wrong time zone can explain up to this much.
+# How far a clock may be behind the modification time of /etc/passwd. A wrong time zone can explain this much.
 _DAY_SECONDS: Final = 86_400
 _SET_NTP: Final = "timedatectl set-ntp true"
 
@@ -43,9 +43,10 @@ def median_offset(offsets: Sequence[ClockOffset]) -> ClockOffset:
     For an even number of hosts, the local clock (offset zero) is added, so that there is a middle value. For
     a single host, the result is the local clock, so that the host is not compared with itself.
     """
+    local_clock = ClockOffset(min_seconds=0.0, max_seconds=0.0)
     if len(offsets) == 1:
-        return ClockOffset()
-    odd_count_offsets = offsets if len(offsets) % 2 else [*offsets, ClockOffset()]
+        return local_clock
+    odd_count_offsets = offsets if len(offsets) % 2 else [*offsets, local_clock]
     return ClockOffset(
         median(each.min_seconds for each in odd_count_offsets),
         median(each.max_seconds for each in odd_count_offsets),

@@ -20,19 +20,21 @@ from orchestra.images.distribution.errors import RegistryError
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 SOCKS_SCHEMES: Final = ("socks5", "socks5h")
+# Matches `[IPV6]:PORT` or `HOST:PORT`. The groups are IPV6, HOST and PORT.
 _WITH_PORT: Final = re.compile(r"(?:\[([^\[\]]*)\]|([^:\[\]]*)):([^:\[\]]*)")
 
 
 def proxy_for(scheme: str, host: str, port: int) -> str | None:
     """Returns the URL of the proxy for a server, or None for a direct connection.
 
-    Raises: RegistryError if the variable names no proxy that can be used.
+    Raises: RegistryError if HTTP_PROXY or HTTPS_PROXY applies to the server, but is not a valid proxy URL.
     """
     name, proxy = _variable(f"{scheme}_proxy")
     if not proxy and sys.platform != "linux" and not urllib.request.proxy_bypass(host_port(host, port)):
         # macOS and Windows have system-wide proxy settings.
         proxy = urllib.request.getproxies().get(scheme, "")
-    address = _address(host.partition("%")[0])
+    host_without_ipv6_zone = host.partition("%")[0]
+    address = _address(host_without_ipv6_zone)
     host = host.lower()
     if not proxy or host == "localhost" or (address and address.is_loopback):
         return None

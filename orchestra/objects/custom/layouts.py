@@ -1,9 +1,9 @@
 """Server-side apply for custom kinds: derives from a schema which parts of an object field managers can own.
 
 The result is a `Layout` (see `orchestra.objects.ownership.layouts`), which has the type of each value,
-whether it is atomic, and the keys of lists. DEDUCED is the layout of a value without a schema, and SCALAR
-accepts any string, number or boolean. A `node` is the compiled schema of a value. `CustomVersion`, which
-represents one API version of a custom kind, calls both public functions here.
+whether it is atomic, and the keys of lists. DEDUCED, named after Kubernetes' "deduced" type, is the layout of
+a value without a schema. SCALAR accepts any string, number or boolean. A `node` is the compiled schema of a
+value. `CustomVersion`, which represents one API version of a custom kind, calls both public functions here.
 
 Source: k8s.io/kube-openapi/pkg/schemaconv.
 """
@@ -33,7 +33,7 @@ class _LayoutBuilder:
 
     def __init__(self, root: SchemaNode) -> None:
         self._root = root
-        # By the arguments of `for_node`.
+        # The key is (node, keep_unknown).
         self._cache: dict[tuple[SchemaNode, bool], Layout] = {}
 
     def for_node(self, node: SchemaNode | None, keep_unknown: bool) -> Layout:
@@ -69,28 +69,26 @@ class _LayoutBuilder:
             fields.update(apiVersion=STRING, kind=STRING)
         if node.is_embedded_resource or node is self._root:
             fields["metadata"] = layout_of(meta.ObjectMeta)
-        # The allowed Python types, and the type's name in error messages.
-        types, expected = ((dict,), "map") if node.type else (DEDUCED.types, DEDUCED.expected)
+        python_types, type_name = ((dict,), "map") if node.type else (DEDUCED.types, DEDUCED.expected)
         undeclared = self.for_node(node.map_values, keep_unknown) if is_open else None
         is_atomic = node.map_type == "atomic" and node is not self._root
         # For an object, `items` is the layout of its undeclared fields. None forbids such fields.
-        return Layout(types, expected, atomic=is_atomic, fields=fields, items=undeclared)
+        return Layout(python_types, expected=type_name, atomic=is_atomic, fields=fields, items=undeclared)
 
 
 def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> Iterator[Violation]:
     """Yields an error for each null in an applied configuration that the schema does not allow.
 
     `applied` is the value at `path` that the client has sent, and `merged` is the result of merging it into
-    the stored object. Only the client's nulls are errors. `merged` may have others, where the merge has
-    removed all fields of a nested object, and those are pruned later.
+    the stored object. Only the nulls in `applied` are errors. The merge itself leaves a null in `merged` when
+    it removes the last field of a nested object, and such a null is pruned later.
     """
     if isinstance(merged, list) and node.items is not None:
         # Pair each merged item with the applied item that has the same values in the list's key fields.
-        # `layout.step(item)` returns those values as a string.
-        layout = Layout((list,), "list", keys=dict.fromkeys(node.list_keys))
-        by_key = {layout.step(item): item for item in applied} if node.list_keys and applied else {}
+        key_string = Layout(types=(list,), expected="list", keys=dict.fromkeys(node.list_keys)).step
+        by_key = {key_string(item): item for item in applied} if node.list_keys and applied else {}
         for index, item in enumerate(merged):
-            applied_item = by_key.get(layout.step(item)) if node.list_keys else item
+            applied_item = by_key.get(key_string(item)) if node.list_keys else item
             yield from disallowed_nulls(node.items, applied_item, item, f"{path}[{index}]")
     elif isinstance(merged, dict) and isinstance(applied, dict):
         for name, value in applied.items():

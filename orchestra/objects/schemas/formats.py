@@ -11,6 +11,10 @@ from datetime import date
 from ipaddress import IPv6Address
 from typing import Final
 
+# These bound the work on untrusted input: a longer address is invalid, and a longer format name is unknown.
+_ADDRESS_CHARS_MAX: Final = 64
+_FORMAT_NAME_CHARS_MAX: Final = 31
+
 
 def _pattern_check(pattern: str, flags: int = 0) -> Callable[[str], object]:
     """Returns a check that a whole string matches. The pattern is compiled at its first use."""
@@ -29,7 +33,7 @@ def _is_date(text: str) -> bool:
     if match is None:
         return False
     try:
-        # The year 0000 is valid, but Python rejects it. Check 2000 instead, since both are leap years.
+        # Python's `date` rejects the year 0000, which is valid here. 2000 has the same days, February 29 too.
         date(int(match[1]) or 2000, int(match[2]), int(match[3]))
     except ValueError:
         return False
@@ -39,6 +43,7 @@ def _is_date(text: str) -> bool:
 def _is_date_time(text: str) -> bool:
     day, _, rest = text.lower().partition("t")
     clock = r"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:.\d++)?(?:z|[+-]\d\d:\d\d)"
+    # Kubernetes ignores everything from a second "t" on.
     return _is_date(day) and re.fullmatch(clock, rest.partition("t")[0], re.ASCII) is not None
 
 
@@ -53,12 +58,12 @@ def _is_duration(text: str) -> bool:
 
 def _ip_bits(text: str, *, allow_leading_zeros: bool) -> int:
     """Returns 32 for an IPv4 address, 128 for an IPv6 address, and 0 for anything else."""
-    if len(text) > 64 or "%" in text or not (":" in text or "." in text):
+    if len(text) > _ADDRESS_CHARS_MAX or "%" in text or not (":" in text or "." in text):
         return 0
     if allow_leading_zeros:
         text = re.sub(r"(?<![0-9A-Fa-f])0+(?=[0-9A-Fa-f])", "", text)
     try:
-        # An IPv4 address is parsed as the end of an IPv6 address.
+        # `::1.2.3.4` is a valid IPv6 address exactly if `1.2.3.4` is a valid IPv4 address.
         IPv6Address(text if ":" in text else f"::{text}")
     except ValueError:
         return 0
@@ -73,11 +78,12 @@ def _is_cidr(text: str) -> bool:
 
 def _is_mac(text: str) -> bool:
     """Accepts 6, 8 or 20 bytes, written as `00:00:5e:...`, `00-00-5e-...` or `0000.5e00...`."""
-    if len(text) > 64:
+    if len(text) > _ADDRESS_CHARS_MAX:
         return False
     if re.fullmatch(r"(?i)[0-9a-f]{2}([:-])[0-9a-f]{2}(?:\1[0-9a-f]{2})+", text, re.ASCII):
         return (len(text) + 1) // 3 in (6, 8, 20)
     dotted = re.fullmatch(r"(?i)[0-9a-f]{4}(?:\.[0-9a-f]{4})+", text, re.ASCII)
+    # Each group between dots has two bytes.
     return dotted is not None and (len(text) + 1) // 5 in (3, 4, 10)
 
 
@@ -85,7 +91,8 @@ def _is_hostname(text: str) -> bool:
     data = text.encode(errors="replace")
     if len(data) > 255 or any(len(part) > 63 for part in data.split(b".")):
         return False
-    # Replace each Unicode letter with `a` and each symbol with `0`, so that ASCII patterns suffice.
+    # Kubernetes allows Unicode letters (category L), and symbols (category S) wherever it allows digits.
+    # Replacing them with `a` and `0` lets the patterns below be ASCII.
     shape = "".join(
         {"L": "a", "S": "0"}.get(unicodedata.category(character)[0], character) for character in text
     )
@@ -199,4 +206,4 @@ def format_check(name: str) -> Callable[[str], object] | None:
 
     Returns None for an unknown format, which Kubernetes ignores. Dashes in the name do not matter.
     """
-    return _CHECKS.get(name.replace("-", "")) if len(name) < 32 else None
+    return _CHECKS.get(name.replace("-", "")) if len(name) <= _FORMAT_NAME_CHARS_MAX else None

@@ -1,4 +1,4 @@
-"""The API strategy for ReplicationController: its rules for writes, and how it is printed.
+"""The strategy for ReplicationController: how the API server defaults, validates and prints this kind.
 
 A ReplicationController is the predecessor of a ReplicaSet, and `ReplicasStrategy` has what the two share. Its
 selector is a plain map of labels. The base class in `strategy.py` documents each attribute and hook of a
@@ -11,7 +11,8 @@ from orchestra.objects.strategies.replica_set import ReplicasStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The descriptions for `orchestra explain` and OpenAPI, by protobuf message and field. The key "" describes
+# the message itself.
 DOCS = {
     "ReplicationController": {
         "": "Keeps a number of identical pods running. ReplicaSet is its successor.",
@@ -42,7 +43,6 @@ class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]
             spec.selector.update(labels)
         if not obj.metadata.labels:
             obj.metadata.labels.update(labels)
-        # This sets the field only if it is absent, so an explicit 0 stays.
         set_if_absent(spec, "replicas", 1)
         if spec.HasField("template"):
             set_pod_spec_defaults(spec.template.spec)

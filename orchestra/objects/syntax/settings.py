@@ -25,8 +25,8 @@ def compose(data: bytes) -> yaml.Node | None:
     Raises: Unreadable.
     """
     text = decode_text(data)
-    # JSON may be indented with tabs. In YAML, only the tabs that mean nothing but that PyYAML rejects are
-    # removed, such as those on blank lines.
+    # PyYAML rejects tabs in many places. In JSON, all tabs become spaces. In YAML, only those that cannot
+    # affect the meaning are removed, such as tabs on blank lines.
     text = text.replace("\t", " ") if text.lstrip().startswith("{") else without_harmless_tabs(text)
     try:
         for line, character in _invisible_characters(text):
@@ -45,8 +45,8 @@ def compose(data: bytes) -> yaml.Node | None:
 def _invisible_characters(text: str) -> Iterator[tuple[int, str]]:
     """Yields the line number and the character for invisible characters in unquoted values.
 
-    It finds those, such as a no-break space, that are at either end of the value, or stand where YAML needs a
-    space: after a list item's "-" or a key's ":".
+    An example is a no-break space. A character is reported if it is at the start or the end of a value, or in
+    place of the space after a list item's "-" or a key's ":".
     """
     if text.isascii():
         return
@@ -61,6 +61,7 @@ class _StringLoader(yaml.SafeLoader):
     """A loader that leaves numbers, booleans and dates as strings."""
 
 
+# "value" is YAML 1.1's tag for a lone `=`.
 for _name in ("int", "float", "bool", "timestamp", "value"):
     _StringLoader.add_constructor(f"tag:yaml.org,2002:{_name}", lambda loader, node: node.value)
 
@@ -69,7 +70,7 @@ def read_settings(data: bytes) -> object:
     """Parses a file into dicts, lists, strings and None. Raises: Unreadable."""
     root = compose(data)
     try:
-        return None if root is None else _StringLoader("").construct_document(root)
+        return None if root is None else _StringLoader(stream="").construct_document(root)
     except yaml.MarkedYAMLError as problem:
         line = problem.problem_mark.line + 1 if problem.problem_mark else 1
         raise Unreadable(line, 'a text that starts with "!", "[" or "{" needs quotes') from None

@@ -1,6 +1,8 @@
-"""Formats the names of Services as lines of a pod's /etc/hosts, on nodes that serve no cluster DNS.
+"""Formats the names of Services as lines of a pod's /etc/hosts.
 
-`services.py` collects the entries, and `hosts_files.py` writes the files. This module does no I/O.
+Orchestra uses that file in place of cluster DNS for pods that share the machine's network, for example on a
+node that cannot give pods their own IPs. `services.py` collects the entries, and `hosts_files.py` writes the
+files. This module does no I/O.
 """
 
 import re
@@ -48,13 +50,14 @@ def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSli
 def with_service_names(text: str, names: Iterable[HostsEntry], namespace: str, domain: str) -> str:
     """Returns the text of a hosts file with these names of Services in place of the earlier ones.
 
-    `namespace` is the pod's namespace, whose Services also get their short names. The file is rewritten in
-    place while programs may be reading it in chunks. So an unchanged line keeps its offset, and a removed
-    line is overwritten with as many newlines as it had characters. A later call fills such gaps with new
-    lines.
+    `namespace` is the pod's namespace, whose Services also get their short names.
+
+    The file is rewritten in place while programs may be reading it in chunks, and they could miss a line that
+    moves. So every unchanged line stays at its byte offset: a removed line is overwritten with as many
+    newlines as it had characters. A later call fills such gaps with new lines.
     """
     head, _, old_section = text.partition(_HEADING)
-    # The pod's host name and hostAliases, above the heading, take precedence, as they do over DNS.
+    # Names that appear above the heading (the pod's host name and hostAliases) are not given to Services.
     taken = {word for line in head.splitlines() for word in line.partition("#")[0].split()[1:]}
     wanted = dict.fromkeys(_line(name, namespace, domain, taken) for name in names)
     # Each part is either a line, or a gap that consists of newlines.

@@ -1,10 +1,13 @@
 """The UDP part of the userspace proxy for Services. `proxy.py` creates its objects.
 
-The proxy runs in the agent (the node daemon, like the kubelet). Each of its ports has a *balancer*, which
-knows the port's current endpoints (`route.addresses`) and counts the connections to each.
+The proxy runs in the node agent (Orchestra's kubelet). Each Service port has a *balancer*, which knows the
+port's current endpoints (`route.addresses`) and counts the connections to each.
 
 Each client address gets a *flow*: a socket of its own towards one endpoint, which the port's balancer
 chooses. The endpoint's replies arrive at that socket, and are sent on to the client.
+
+Unlike Kubernetes, Orchestra can scale a Service to zero: it removes the pods of an idle Service, and starts
+them again when traffic arrives. The proxy holds that traffic back until a pod has started.
 """
 
 import asyncio
@@ -98,7 +101,7 @@ class DatagramPort:
             return
         balancer = self._balancer()
         is_held = False
-        # A `gate` holds traffic back until a pod has started. Only a Service that can scale to zero has one.
+        # Only the balancer of a Service that can scale to zero has a `gate`.
         if balancer is not None and balancer.gate is not None:
             is_held = self._hold(balancer, len(data), partial(self._send, data, client))
         if not is_held:
@@ -125,7 +128,7 @@ class DatagramPort:
             # The flow to a removed endpoint is closed only now, at the client's next datagram, so that the
             # endpoint's last reply could still arrive.
             flow.close()
-        # The client's IP address is for session affinity. An empty `tried` excludes no endpoint.
+        # The client's IP address is for session affinity. `tried` lists the endpoints to avoid.
         endpoint = balancer.choose(client[0], tried=set(), now=asyncio.get_running_loop().time())
         return None if endpoint is None else _Flow(self, client, balancer, endpoint)
 
@@ -147,7 +150,7 @@ class _Flow:
         if endpoint.host.startswith("127."):
             # A server bound to 0.0.0.0 replies from 127.0.0.1, even to a datagram for 127.0.0.2. A socket
             # connected to 127.0.0.2 would drop that reply, so this one stays unconnected.
-            self._socket = datagram_socket("127.0.0.1", 0)
+            self._socket = datagram_socket("127.0.0.1", port=0)
             self._socket.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
         else:
             self._socket = datagram_socket(endpoint.host, endpoint.port, connect=True)
@@ -161,8 +164,8 @@ class _Flow:
         port.clients[client] = self
         # The balancer counts the flow as a connection from `connecting` until `disconnected`.
         balancer.connecting(endpoint)
-        # The agent delays stopping a pod until the pod has sent a first byte on each of its connections. Many
-        # UDP protocols never reply, so mark the flow as answered now, to keep it from causing that delay.
+        # A connection counts as unanswered until the endpoint sends its first byte, and a pod's termination
+        # waits for its unanswered connections. Many UDP protocols never reply, so mark this one as answered.
         balancer.answered(endpoint)
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._read)
 

@@ -11,7 +11,7 @@ from orchestra.aio.rpc.contract import Method, RequestOrigin
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.web import HttpHandler
 
-# How long a stopping server waits for its clients to confirm that they have read its GOAWAY.
+# How long a stopping server waits for its clients to read its GOAWAY. They confirm that by answering a PING.
 _DRAIN_SECONDS_MAX: Final = 1.0
 
 
@@ -26,9 +26,9 @@ class _Call(Protocol):
 class _Connection(Protocol):
     """An established HTTP/2 or HTTP/1 connection.
 
-    `go_away` sends GOAWAY, and the connection calls `ServerState.drained` once its client has read that. An
-    HTTP/1 connection calls it at once. `abort` closes the connection at once, and `end` after its pending
-    output. `origin` describes the connection to its calls: its socket, and whether it has TLS.
+    `go_away` sends GOAWAY, and calls `ServerState.drained` once the client has read it. HTTP/1 has no GOAWAY,
+    so there it calls `drained` immediately. `abort` closes the connection at once. `end` first sends the
+    buffered output, and then closes it. `origin` has the connection's socket and authenticated caller.
     """
 
     origin: RequestOrigin
@@ -93,7 +93,7 @@ class ServerState:
 
         Returns False if there is none.
         """
-        # `origin.state` caches the connection's authenticated caller.
+        # `origin.state` is the identity of the caller, or None until one has authenticated.
         oldest = next((each for each in self.connections if each.origin.state is None), None)
         if oldest is not None:
             oldest.abort("too many connections are open")
@@ -102,7 +102,8 @@ class ServerState:
     def can_accept_call(self, connection: Http2Connection) -> bool:
         """Whether a connection's newest call, which is already in `calls`, may run.
 
-        Above the server's limit, a connection may still use its equal share of that limit.
+        When the server has more than `calls_max` calls, the call may run only if its connection has at most
+        `calls_max / len(connections)` streams. So one busy client cannot lock the others out.
         """
         if len(self.calls) <= self.calls_max:
             return True

@@ -1,12 +1,13 @@
 """Maintains what all Ingresses share: the proxies' ports 80 and 443, the default certificate, and a Service.
 
-Each node can run an HTTP proxy, and a front is a port on which these proxies listen. The two fronts are in
-the route table only while Orchestra serves at least one Ingress. The Service gives them a load-balancer
-address, and exists only if the cluster has a pool of such addresses. `controllers.py` runs the reconciler.
+Orchestra has a built-in ingress controller. Each node can run an HTTP proxy, and a *front* is a port on which
+these proxies listen. The fronts for ports 80 and 443 are configured only while this controller handles at
+least one Ingress. The Service has the type LoadBalancer, and gives the proxies an external IP. It exists only
+if the cluster has a pool of IPs for such Services (`has_pool`). `controllers.py` runs the reconciler.
 
-`Edge` is the state that the Ingress and Gateway controllers share. Its route table (`table`) is the
-configuration that is sent to the proxies. Its `front_services` writes the Service, and EndpointSlices that
-point to the nodes on which the proxies listen.
+`Edge` is the state that the Ingress and Gateway controllers share. `edge.table` is the route table, the
+configuration that is sent to the proxies. `edge.front_services` is a helper that writes the Service, and
+EndpointSlices that point to the nodes on which the proxies listen.
 """
 
 from collections.abc import Callable
@@ -43,7 +44,7 @@ def _self_signed_secret() -> core.Secret:
         metadata=meta.ObjectMeta(namespace=SECRET_KEY[0], name=SECRET_KEY[1]),
         type="kubernetes.io/tls",
         data={
-            "tls.crt": self_signed("Orchestra default certificate", key, "ingress.invalid"),
+            "tls.crt": self_signed(name="Orchestra default certificate", key=key, host="ingress.invalid"),
             "tls.key": key,
         },
     )
@@ -58,7 +59,7 @@ class FrontsReconciler:
         self.informers = (*edge.front_services.informers, edge.secrets.informer)
         self._edge = edge
         self._recorder = edge.context.recorder("ingress-controller")
-        # Whether Orchestra serves any Ingress.
+        # Whether the built-in ingress controller handles any Ingress.
         self._is_needed = False
         # A self-signed certificate in memory. It is used while the Secret is missing or unusable, so that no
         # route has to wait for a write to the store.
@@ -70,9 +71,9 @@ class FrontsReconciler:
         edge = self._edge
         return [
             edge.secrets.informer.subscribe(self._secret_changed),
-            # The Service's endpoints are the nodes that serve the fronts, and these nodes may have changed.
+            # This fires when the nodes that listen on a front may have changed. They are the endpoints.
             edge.front_status_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
-            # The default ServiceCIDR records the pool of load-balancer addresses.
+            # Orchestra stores the pool of load-balancer IPs in an annotation of the default ServiceCIDR.
             edge.context.informers.of(SERVICE_CIDR).subscribe(lambda old, new: self.queue.add(SERVICE_KEY)),
             edge.context.informers.of(SERVICE).subscribe(self._service_changed),
             # This reports only the Services and EndpointSlices that `front_services` has created.
@@ -90,7 +91,7 @@ class FrontsReconciler:
         return self._fallback_certificate if isinstance(found, str) else found
 
     def set_needed(self, is_needed: bool) -> None:
-        """Records whether Orchestra serves any Ingress, and adds or removes the fronts accordingly."""
+        """Records whether any Ingress needs the fronts, and adds or removes them accordingly."""
         if is_needed != self._is_needed:
             self._is_needed = is_needed
             self.update_table()
@@ -102,9 +103,9 @@ class FrontsReconciler:
         if self._is_needed:
             # The attribute `certificate` is a protobuf message with the chain and the private key.
             certificates = [self.default_certificate().certificate]
-            # SourceRoutes is all that one owner puts into the table. The older owner wins a conflict, so with
-            # the creation time 0, these fronts win over those of any Gateway for the same ports.
-            self._edge.table.put(SourceRoutes(_SOURCE, 0, fronts=_FRONTS, certificates=certificates))
+            # SourceRoutes is all that one owner puts into the table. If two owners define the same front, the
+            # one with the earlier creation time wins. So `created=0` makes these win over a Gateway's.
+            self._edge.table.put(SourceRoutes(_SOURCE, created=0, fronts=_FRONTS, certificates=certificates))
         else:
             self._edge.table.remove(_SOURCE)
 

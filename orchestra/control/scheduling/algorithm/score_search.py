@@ -26,8 +26,10 @@ def _rankings(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
     if not all_candidates & (all_candidates - 1):
         return []
     rankings = []
-    is_whole_cluster = all_candidates == candidates.view.node_index.all
+    all_nodes_of_cluster = candidates.view.node_index.all
+    is_whole_cluster = all_candidates == all_nodes_of_cluster
     for plugin, weight in SCORES:
+        # `score` returns a set of nodes for each score. A node that is in no set scores 0.
         if by_score := plugin.score(candidates):
             ranking = []
             unscored = all_candidates
@@ -47,7 +49,8 @@ def _rankings(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
 class BestNodeSearch:
     """Runs the search in its constructor, and leaves the result in `node` and `tied`.
 
-    start: the node number at which to start looking for a node with room. Varying it breaks ties evenly.
+    start: within a set of equally good nodes, the search for one with room begins at this bit position and
+        wraps around. Varying it spreads pods over those nodes.
     finds_ties: also collect all nodes with the best total.
     """
 
@@ -66,7 +69,7 @@ class BestNodeSearch:
         self.node: NodeView | None = None
         # With `finds_ties`, all candidates with the same total as `node`, with or without room.
         self.tied: NodeSet = 0
-        self._descend(0, candidates.nodes, 0)
+        self._descend(depth=0, among=candidates.nodes, total=0)
 
     def _descend(self, depth: int, among: NodeSet, total: int) -> None:
         """Searches `among`, whose nodes all score `total` in the first `depth` rankings."""

@@ -17,10 +17,10 @@ def validate_pod_resize(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
     """Checks that only cpu and memory change, that no request or limit is removed, and that QoS is kept."""
     # The annotation kubernetes.io/config.mirror marks the mirror pod of a static pod.
     if MIRROR in old.metadata.annotations:
-        errors.forbidden("", "static pods cannot be resized")
+        errors.forbidden(path="", detail="static pods cannot be resized")
         return
     if old.spec.resources.requests or old.spec.resources.limits:
-        errors.forbidden("", "pods with pod-level resources cannot be resized")
+        errors.forbidden(path="", detail="pods with pod-level resources cannot be resized")
         return
     old_qos_class = old.status.qosClass or qos_class(old.spec)
     if qos_class(new.spec) != old_qos_class:

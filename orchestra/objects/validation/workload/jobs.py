@@ -1,9 +1,10 @@
 """Validates a Job's spec and its updates, for writes of Jobs and CronJobs.
 
-An error that is reported through `errors.lenient` breaks a rule that Kubernetes has and Orchestra 0.4.0 did
-not. It rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API, or by one
-of its controllers, succeeds with a warning, so that older manifests keep working. The functions of `names`
-return an error message, or None for a valid name.
+`errors.lenient` is for the rules of Kubernetes that an earlier release of Orchestra did not enforce. Breaking
+one fails a write through the Kubernetes REST API. A write through Orchestra's own gRPC API, or by one of its
+controllers, succeeds with a warning, so that older manifests keep working.
+
+Name checks such as `names.dns_subdomain` return an error message, or None for a valid name.
 """
 
 import re
@@ -21,8 +22,8 @@ from orchestra.pb import batch, core
 
 # These two limits keep the lists of indexes in a Job's status within the maximum size of an object.
 _INDEXES_MAX = 100_000
-# The limit on maxFailedIndexes for a Job with more than _INDEXES_MAX completions. With backoffLimitPerIndex,
-# it also limits that Job's parallelism.
+# For a Job with backoffLimitPerIndex and more than _INDEXES_MAX completions: the maximum of both
+# maxFailedIndexes and parallelism.
 _LARGE_JOB_FAILED_INDEXES_MAX = 10_000
 _RULES_MAX = 20
 _EXIT_CODES_MAX = 255
@@ -44,7 +45,7 @@ _IMMUTABLE_FIELDS = (
 def validate_job_spec(errors: FieldErrors, spec: batch.JobSpec, path: str) -> None:
     """Checks a Job's spec, or a CronJob's template of one, except for the selector."""
     for field in _NON_NEGATIVE_FIELDS:
-        errors.at_least(f"{path}.{field}", getattr(spec, field), 0)
+        errors.at_least(f"{path}.{field}", getattr(spec, field), minimum=0)
     errors.one_of_if_set(path, spec, "completionMode", ("NonIndexed", "Indexed"))
     policies = ("Failed",) if spec.HasField("podFailurePolicy") else ("Failed", "TerminatingOrFailed")
     errors.one_of_if_set(path, spec, "podReplacementPolicy", policies)
@@ -122,7 +123,8 @@ def _validate_success_rule(
     if not rule.succeededIndexes and not rule.HasField("succeededCount"):
         errors.required(path, "succeededIndexes, succeededCount or both")
     indexes = _parse_indexes(errors, f"{path}.succeededIndexes", rule.succeededIndexes)
-    if len(indexes.below(completions)) < len(indexes):
+    has_index_out_of_range = len(indexes.below(completions)) < len(indexes)
+    if has_index_out_of_range:
         errors.invalid(f"{path}.succeededIndexes", rule.succeededIndexes, "must be less than completions")
     limit = len(indexes) or completions
     if rule.HasField("succeededIndexes") and rule.succeededCount and not rule.succeededIndexes:
@@ -188,7 +190,7 @@ def validate_job_selector(errors: FieldErrors, job: batch.Job) -> None:
 
 
 def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> None:
-    """Checks that an update changes neither the work of the Job's pods nor how they are counted."""
+    """Checks that an update changes no immutable field, and `completions` or the template only as allowed."""
     new_fields, before = ({field.name: value for field, value in job.spec.ListFields()} for job in (new, old))
     for field in _IMMUTABLE_FIELDS:
         if new_fields.get(field) != before.get(field):
@@ -207,13 +209,14 @@ def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
     if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
         return
     if not (is_idle and _immutable_pod_spec(new) == _immutable_pod_spec(old)):
+        # The template is too long to quote in the message, so "…" stands for its value.
         errors.invalid("spec.template", "…", "field is immutable: delete the job and create it again")
 
 
 def _immutable_pod_spec(job: batch.Job) -> core.PodSpec:
     """Returns the pod spec with all defaults, but without scheduling directives and resources.
 
-    A queueing controller may change those while the Job is suspended and has no active pods.
+    Those may change while the Job is suspended and has no active pods, which job queues such as Kueue need.
     """
     spec = comparable_pod(job.spec.template).spec
     for field in ("affinity", "nodeSelector", "tolerations", "schedulingGates"):

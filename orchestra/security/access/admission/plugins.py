@@ -99,8 +99,8 @@ def calling_author(gate: Gate, store: EncryptedStore) -> Author:
     caller = CALLER.get()
 
     def annotate(key: str, value: str, quoted_kind: Kind | None) -> None:
-        # An annotation can reveal part of an object, as a webhook's patch of a Secret does. `quoted_kind` is
-        # then that object's kind, and the annotation is dropped unless such objects may be logged in full.
+        # `quoted_kind` is set if `value` may contain data from an object of that kind, as a webhook's patch
+        # of a Secret does. The annotation is then logged only if the contents of such objects may be logged.
         if quoted_kind is None or _audits_objects(gate, store, quoted_kind):
             caller.add_audit_annotation(key, value)
 
@@ -142,7 +142,7 @@ class AuditedObject(_CallerPlugin):
 
 
 class NodeRestriction(_CallerPlugin):
-    """Confines a node to its own objects, and keeps it from attracting pods or traffic to itself."""
+    """Lets a node write only its own objects, and not fields such as its own taints or podCIDRs."""
 
     kinds = (NODE, POD, PERSISTENT_VOLUME_CLAIM, LEASE, CSI_NODE, RESOURCE_SLICE, CERTIFICATE_SIGNING_REQUEST)
     operations = (CREATE, UPDATE, DELETE)
@@ -152,8 +152,8 @@ class NodeRestriction(_CallerPlugin):
     async def mutate(self, request: Request) -> None:
         """Checks a node's write, without mutating the object.
 
-        The check cannot be in `admit`, which is skipped for an update that changes nothing. The response to
-        such an update contains the object, so a node could use it to read objects that are not its own.
+        The check cannot be in `admit`, which is skipped for an update that changes nothing. Such an update
+        responds with the whole object, so a node could read another node's object by sending an empty patch.
         """
         node = CALLER.get().user.node
         if not node:
@@ -175,31 +175,33 @@ class NodeRestriction(_CallerPlugin):
                 raise request.forbidden(f"node {node} UID mismatch: expected {expected} got {given}")
 
     async def mutate_again(self, request: Request) -> None:
-        """Skips a second check after a webhook's patch, since the webhook's changes are not the node's."""
+        """Does nothing. By default, this hook repeats `mutate` after a webhook has patched the object.
+
+        That would hold the node responsible for the webhook's changes.
+        """
 
 
 class RightToCreate(_CallerPlugin):
     """Requires the right to create when an apply or an update creates the object.
 
-    Such a request was authorized only for `patch` or `update`. Its path has the object's name, so a rule with
-    `resourceNames` is enough, as in Kubernetes.
+    Such a request was authorized only for `patch` or `update`. The check includes the object's name. So, as
+    in Kubernetes, an RBAC rule with `resourceNames` can allow this create, although it cannot allow a POST.
     """
 
     operations = (CREATE,)
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
-        # A request may use another API version or group (`view`) than the stored kind, and is authorized for
-        # the one that it uses.
-        form = request.write_options.view or request.kind
+        # `view` has the API group and resource that the request uses. They may differ from the stored kind's.
+        requested = request.write_options.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
-                Attributes("create", form.group, form.plural, request.namespace, request.name)
+                Attributes("create", requested.group, requested.plural, request.namespace, request.name)
             )
 
 
 class CallerObjectLimit(_CallerPlugin):
-    """Enforces --caller-objects for callers other than cluster-admins.
+    """Enforces the master's flag --caller-objects, a built-in quota for all callers but cluster-admins.
 
     It limits the number of objects of one kind in one namespace, and the replicas of one workload.
     """
@@ -218,7 +220,7 @@ class CallerObjectLimit(_CallerPlugin):
         if kind.scalable and new.spec.replicas > max(limit, 0 if old is None else old.spec.replicas):
             problem = f"it asks for more than {limit} replicas"
         elif old is None:
-            prefix = kind.key(new.metadata.namespace, "").encode()
+            prefix = kind.key(new.metadata.namespace, name="").encode()
             found = await self._store.range(
                 Range(prefix, prefix_end(prefix), count_only=True, serializable=True)
             )
@@ -247,7 +249,7 @@ class NoEscalation(_CallerPlugin):
             await self._check_binding(user, request)
 
     async def _check_role(self, user: User, kind: Kind, new: "RoleLike", old: "RoleLike | None") -> None:
-        # As in Kubernetes, a rule with resourceNames counts only for a request that has the name in its path.
+        # A create has no name in its URL. So, as in Kubernetes, no rule with resourceNames can authorize it.
         name = "" if CALLER.get().verb == "create" else new.metadata.name
         if await self._gate.allows(
             user, Attributes("escalate", kind.group, kind.plural, new.metadata.namespace, name)
@@ -263,15 +265,15 @@ class NoEscalation(_CallerPlugin):
         new = request.obj
         roles: Kind[Any] = BY_NAME[new.roleRef.kind]
         name = new.roleRef.name
-        # Before `allows` returns False, it waits until the RBAC caches are current. `role_of` relies on that.
         if await self._gate.allows(
             user, Attributes("bind", roles.group, roles.plural, new.metadata.namespace, name)
         ):
             return
+        # The cache that `role_of` reads is current, because `allows` calls `catch_up` before it denies.
         role = self._gate.authorizer.role_of(new)
         if role is None and request.dry_run:
-            # In a dry run of several manifests, the role may be among them, and so was never stored. The
-            # client therefore attaches the objects that it would create first ("planned") to the request.
+            # A dry run of several manifests stores none of them, and the role may be one. So Orchestra's
+            # client sends the earlier manifests along with the request, and `planned_object` searches those.
             role = request.write_options.planned_object(
                 roles, new.metadata.namespace if roles.namespaced else "", name
             )
@@ -364,10 +366,11 @@ class PodSecurityWarnings(_CallerPlugin):
         if pod is None or (kind is POD and old is not None and old.spec == new.spec):
             return
         namespaces = self._gate.authorizer.cache(NAMESPACE)
-        # Waits until the cache has been filled.
+        # Any filled cache has reached revision 1, so this waits only for the initial list.
         await namespaces.wait_revision(1)
         if (namespace := namespaces.get("", new.metadata.namespace)) is None:
             return
+        # Each mode has a level: privileged, baseline or restricted. `violations` returns "" if it is met.
         warn, audit = (level_of(namespace.metadata.labels, mode) for mode in ("warn", "audit"))
         if warn != PRIVILEGED:
             problem = await request.run_pure_step(lambda: violations(pod, warn))
@@ -382,7 +385,7 @@ class PodSecurityWarnings(_CallerPlugin):
 
 
 class OutOfRangeAddressWarning(_CallerPlugin):
-    """Warns of a cluster IP outside of the service range."""
+    """Warns of a cluster IP outside of the service range, which only Orchestra's own gRPC API accepts."""
 
     kinds = (SERVICE,)
 

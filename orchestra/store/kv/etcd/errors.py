@@ -1,11 +1,15 @@
-"""Translates the gRPC errors of an external etcd cluster into the errors of the `Store` protocol.
+"""Translates the gRPC errors of an external etcd cluster into those of `Store`, Orchestra's key-value API.
 
 It also classifies them for `connection.py`: whether a retry may succeed, and whether the request certainly
 had no effect. etcd's errors can be told apart only by their text.
 
-A `CallError` is a failed gRPC call. Its `details` is the server's message. If the connection failed, it
-begins with a fixed text instead, such as `causes.NO_TLS` ("it does not speak TLS"). Its `cause` is a short
-explanation for users. Its `sent` is false if the server has certainly not processed the request.
+A `CallError` is a failed gRPC call, with these attributes:
+
+- `details`: the server's message. If the connection failed, it begins with a constant of the module `causes`
+  instead, such as NO_TLS ("it does not speak TLS").
+- `cause`: a short explanation for users, such as "connection refused".
+- `sent`: false if the server has certainly not processed the request.
+
 `NotProposed` is the Store's error for a request without any effect.
 
 Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
@@ -40,17 +44,18 @@ LEASE_EXISTS = "etcdserver: lease already exists"
 # etcd's message -> a function that builds our error from that message.
 _REFUSALS: Mapping[str, Callable[[str], CommandRefused]] = {
     "etcdserver: key is not provided": lambda _: EmptyKey(),
-    "etcdserver: duplicate key given in txn request": lambda _: DuplicateKey(b""),
+    "etcdserver: duplicate key given in txn request": lambda _: DuplicateKey(key=b""),
     "etcdserver: too many operations in txn request": TooManyOperations,
     "etcdserver: request is too large": RequestTooLarge,
     "etcdserver: too large lease TTL": LeaseTtlTooLarge,
-    "etcdserver: key not found": lambda _: KeyNotFound(b""),
+    "etcdserver: key not found": lambda _: KeyNotFound(key=b""),
     "etcdserver: corrupt cluster": lambda _: Corrupt(),
-    # etcd's messages lack the revision or lease. `store_error` and `EtcdStore` fill in what they know.
-    COMPACTED: lambda _: Compacted(0),
-    FUTURE_REVISION: lambda _: FutureRevision(0, 0),
-    LEASE_NOT_FOUND: lambda _: LeaseNotFound(0),
-    LEASE_EXISTS: lambda _: LeaseExists(0),
+    # etcd's messages do not name the revision or lease, so 0 is a placeholder. Code that knows the real value
+    # replaces the error, as `_with_lease_or_key` does.
+    COMPACTED: lambda _: Compacted(compact_revision=0),
+    FUTURE_REVISION: lambda _: FutureRevision(requested=0, revision=0),
+    LEASE_NOT_FOUND: lambda _: LeaseNotFound(lease=0),
+    LEASE_EXISTS: lambda _: LeaseExists(lease=0),
 }
 _NO_SPACE = "etcdserver: mvcc: database space exceeded"
 # etcd returns these before it appends the request to its Raft log.
@@ -62,6 +67,7 @@ _ADVICE: Mapping[str, str] = {
     causes.NO_CERTIFICATE: ": see --etcd-certfile",
     causes.NO_TLS: ": leave out https:// and the certificates",
     causes.CLOSED_IMMEDIATELY: ": if it speaks TLS, use https:// and --etcd-cafile",
+    # This has no advice. It is listed so that `_tls_problem` recognizes it.
     causes.WRONG_HOSTNAME: "",
 }
 # Authentication and authorization errors.
@@ -105,7 +111,7 @@ def store_error(error: CallError, address: str, request: Txn | Range | None = No
     details = error.details
     build_error = _REFUSALS.get(details)
     if build_error is not None:
-        return _with_subject(build_error(details), request)
+        return _with_lease_or_key(build_error(details), request)
     if details == _NO_SPACE:
         return NoSpace(
             f"etcd at {address} has used up its quota: compact and defragment it, then disarm its alarm"
@@ -136,7 +142,7 @@ def _tls_problem(error: CallError) -> str:
     return "" if error.sent or prefix is None else error.details + _ADVICE[prefix]
 
 
-def _with_subject(refusal: CommandRefused, request: Txn | Range | None) -> CommandRefused:
+def _with_lease_or_key(refusal: CommandRefused, request: Txn | Range | None) -> CommandRefused:
     """Adds to an error the first lease or key of the request that may have caused it."""
     puts = [op for op in _flatten([request] if request is not None else []) if isinstance(op, Put)]
     if isinstance(refusal, LeaseNotFound):

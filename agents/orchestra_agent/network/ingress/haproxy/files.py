@@ -4,26 +4,28 @@ The agent (Orchestra's daemon on each node) runs this proxy to serve the routes,
 Ingresses and of the Gateway API. `ProxyState` is the agent's record of what the configuration contains.
 `folder.py` writes the result; this module does no I/O. All paths are relative to the folder of these files.
 
-A "front" is a port on which routes are served. Each has one HAProxy frontend, and a variable `front` holds
-that frontend's name. Routing is mostly done by look-ups in routes.map, which store their result in the
-variable txn.to. A path with further conditions, such as on headers, leads to a "chain", a list of rules in
-the frontend. A request whose look-up leads straight to a backend passes only the first few rules of its
-frontend, up to an `allow`.
+A "front" is a port on which routes are served. Each has one HAProxy frontend, and the Python name `front`
+always means that frontend's name. Routing is mostly done by look-ups in routes.map, which store their result
+in HAProxy's variable txn.to. A path with further conditions, such as on headers, leads to a "chain", a list
+of rules in the frontend. Other requests usually leave the frontend's rules early, at an `http-request allow`.
 
 A request's host name is looked up in several "levels", from the most specific to the least. A level is a
 number, and lower ones come first:
 
 - EXACT: exact names.
 - ONE_LABEL: wildcards whose `*` matches one DNS label.
-- ALL_NAMES - N: wildcards whose `*` matches any number of labels, followed by N labels (2 for *.example.com).
+- ALL_NAMES minus N: wildcards whose `*` matches any number of labels. N counts the labels after the `*`, so
+  *.a.example.com (N = 3) is tried before *.example.com (N = 2).
 - ALL_NAMES: routes for any host name.
 
 The first characters of txn.to give its type: `b` for a backend, `/w` for a random choice among backends by
 their weights, and `/c` for a chain. `hosts.py` explains the map's entries.
 
-A running HAProxy cannot add backends, so the configuration declares unused "spare" ones for later routes. The
-agent identifies a backend by its "key": `b` and a hash of its definition. The configuration and the map refer
-to it by its name, which is that key, or the spare's name if the backend has taken over a spare.
+A running HAProxy cannot add backends, so the configuration declares unused "spare" ones, which later routes
+can use without a reload. The agent identifies a backend by its "key": `b` and a hash of its definition. A
+backend's name in HAProxy is normally its key, but a spare keeps its own name when it is put to use.
+
+`section` joins lines, and indents them as the body of a configuration section.
 """
 
 from collections.abc import Iterator
@@ -65,10 +67,11 @@ STAMP_KEY: Final = "/stamp"
 # The limit on worker processes from before a reload that are still finishing their requests.
 OLD_WORKERS_MAX: Final = 16
 # A backend that leads back to a proxy would cause a loop that uses up all connections. So each time that a
-# request returns to a proxy (it has x-real-ip already), a _HOP_HEADER is added, and more than _HOPS_MAX are
-# refused. A worker from before a reload adds none. It passes requests to the newest worker through a socket
-# on which it briefly still listens itself, so a request may return to it several times without such a
-# backend.
+# request returns to a proxy (it has x-real-ip already), a _HOP_HEADER is added. A request with more than
+# _HOPS_MAX of them is refused.
+# An old worker (from before a reload) adds no such header. It forwards requests to the newest worker through
+# a Unix socket. Just after the reload both workers accept on that socket, so the old one may receive the same
+# request several times although no route has a loop.
 _HOP_HEADER = "x-orchestra-hop"
 _HOPS_MAX = 10
 # The request's host name, in lower case and without a port or a final dot.
@@ -80,17 +83,18 @@ _LOG_FORMAT: Final = (
 
 def render_files(state: ProxyState, stamp: str, version: Version) -> dict[str, str]:
     """Returns the content of each file, by its name."""
-    # `leftovers` are the map entries of removed chains and weighted choices. They stay until the routes next
-    # change, because a request that is between two look-ups may still need one.
+    # `leftovers` are the map entries of chains and weighted choices that no route uses any more. They stay
+    # until the routes next change, because a request whose first look-up led to one may still look it up.
     entries = {STAMP_KEY: stamp} | state.entries | state.leftovers
     contents = {
         CONFIGURATION: "".join(_configuration(state, version)),
         "routes.map": "".join([f"{key} {value}\n" for key, value in entries.items()]),
     }
     for front, lines in state.crt_lists.items():
-        # The file of the default certificate, or "". The filter `!*` keeps it from being chosen by its names.
-        default = state.frontends[front].default
-        contents[f"{front}.list"] = "\n".join([f"{default} !*" if default else "", *lines, ""])
+        # The filter `!*` keeps HAProxy from selecting the default certificate by the host names in it.
+        default_certificate_file = state.frontends[front].default
+        default_line = f"{default_certificate_file} !*" if default_certificate_file else ""
+        contents[f"{front}.list"] = "\n".join([default_line, *lines, ""])
     return contents | error_files()
 
 
@@ -157,7 +161,7 @@ def global_sections(version: Version) -> str:
 
 def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
     yield global_sections(version)
-    # `state.steps` has the frontends' routing rules. This groups their lines by frontend and level.
+    # A step is a piece of a frontend's routing rules. This groups the steps' text by frontend and level.
     steps: dict[str, dict[int, list[str]]] = {front: {} for front in state.frontends}
     for front, level, lines in sorted(state.steps):
         steps[front].setdefault(level, []).append(lines)
@@ -173,6 +177,7 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
             yield f"  server {server} {arguments} {server_options(server)}\n"
         for server, arguments in disabled.items():
             yield f"  server {server} {arguments} {server_options(server)} disabled\n"
+    # `spares` has the names of the spare backends, grouped by their configuration lines.
     for rules, names in state.spares.items():
         yield "".join([f"backend {name}\n{rules}" for name in names])
     if any("do-resolve(" in slot.rules for slot in state.slots.values()):
@@ -185,12 +190,13 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
     `steps` has the lines of its chains by level, and its ACL definitions under the key DEFINITIONS.
     """
     tls = f" ssl crt-list {front}.list alpn h2,http/1.1" if frontend.tls else ""
-    tls += " strict-sni" if frontend.tls and not frontend.default else ""
+    has_default_certificate = bool(frontend.default)
+    tls += " strict-sni" if frontend.tls and not has_default_certificate else ""
     definitions = steps.pop(DEFINITIONS, [])
     moved_port_rules = []
-    # If the node cannot listen on the front's port, `moved` is the substitute, such as 8443 for 443; else 0.
-    # x-forwarded-port has the substitute only if the Host header does. Otherwise the client may have come
-    # through a load balancer on the original port.
+    # If the node cannot listen on the front's port, `moved` is the port that it uses instead, such as 8443
+    # for 443. Otherwise it is 0. x-forwarded-port reports that port only if the Host header names it, because
+    # other clients may have come through a load balancer on the original port.
     if frontend.moved:
         moved_port_rules.append(
             f"http-request set-header x-forwarded-port {frontend.moved}{if_host_has_port(frontend.moved)}"
@@ -238,7 +244,8 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             *lookups.values(),
         ]
     )
-    # The random number is added to WEIGHT_RANGE so that it always has the same number of digits.
+    # The map's entries for a weighted choice divide the numbers 10000 to 19999 among its backends
+    # (WEIGHT_RANGE is 10000). All these numbers have five digits, so a prefix match can select a range.
     weights = [
         f"http-request set-var(txn.random) rand({WEIGHT_RANGE}),add({WEIGHT_RANGE}) if weighted",
         "http-request set-var(txn.to) var(txn.to),concat(:,txn.random),map_beg(routes.map) if weighted",
@@ -251,8 +258,8 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
         # If no rule of a chain has matched, the search continues at the next level.
         if any(chains):
             yield section([f"http-request unset-var(txn.to) if {{ var(txn.to) -m beg /c{level}. }}"])
-    # For a route that the proxy answers with a fixed text, txn.to is `BACKEND:TEXT`, hence `field(1,:)`.
-    # A request without a route goes to NOT_FOUND, a backend that responds with 404 and is named by its key.
+    # For a route with a fixed response, txn.to is the backend's name, a colon and the response's body.
+    # `field(1,:)` extracts the name. NOT_FOUND is the backend that responds with 404.
     yield section([*weights, "use_backend %[var(txn.to),field(1,:)]", f"default_backend {NOT_FOUND.key}"])
 
 
@@ -288,7 +295,8 @@ def _lookup(front: str, level: int) -> str:
 def _released_frontend() -> Iterator[str]:
     """Yields the frontend to which the agent releases the requests that it has held.
 
-    The agent holds requests while their Service is scaled to zero. See `request_holder.py`.
+    Orchestra can scale an idle Service to zero pods. The agent then holds its requests until a pod listens
+    again (see `request_holder.py`). RELEASED is this frontend's name.
     """
     # The agent sends the backend's key in the authority field of the PROXY protocol. The map has the
     # backend's name under RELEASED_MARK followed by that key.

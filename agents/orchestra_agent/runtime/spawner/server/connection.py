@@ -1,6 +1,6 @@
-"""The spawner's side of its Unix socket, on which the agent sends requests to run containers.
+"""The spawner's side of its Unix socket, on which the node agent sends requests to run containers.
 
-The spawner is the parent process of the node's containers. It outlives the agent (the node's daemon), which
+The spawner is the parent process of the node's containers. It outlives the agent (Orchestra's kubelet), which
 connects again after a restart. Each frame is a JSON object, preceded by its length as a big-endian integer of
 4 bytes, and may carry file descriptors. `protocol` defines the messages, and `daemon` handles the requests.
 """
@@ -50,7 +50,7 @@ class AgentConnection:
         self._unsent_fds: list[tuple[int, list[int]]] = []
         # Whether the agent is gone, has sent a malformed or too large frame, or has stopped reading.
         self.broken = False
-        # Whether the poller also waits for room to write.
+        # Whether the socket is registered with epoll for EPOLLOUT.
         self.awaits_room = False
 
     def fileno(self) -> int:
@@ -59,7 +59,7 @@ class AgentConnection:
 
     @property
     def has_unsent(self) -> bool:
-        """Whether the agent has to read before more can be sent."""
+        """Whether some output is buffered, because the socket has not accepted it yet."""
         return bool(self._unsent)
 
     # An `Envelope` has the keys that every request has, such as the name of its operation.
@@ -169,14 +169,15 @@ class AgentLink:
     def send_reply(self, request_id: int | None, reply: protocol.Reply) -> None:
         """Sends a reply if an agent is connected. Its file descriptors are closed in any case."""
         header: protocol.Header = {"id": request_id}
-        # `given` lists the file descriptors to pass to the agent. The JSON only says how many there are.
+        # The key "given" lists the file descriptors to pass to the agent. They travel as ancillary data, so
+        # the header overwrites that list with its length.
         fds = reply.get("given", [])
         if fds:
             header["given"] = len(fds)
         self._send({**reply, **header}, fds)
 
     def send_event(self, event: protocol.ExitEvent | protocol.CommandEvent) -> None:
-        """Reports the end of a container or of an interactive exec command, if an agent is connected."""
+        """Reports that a container or an interactive `exec` process has exited, if an agent is connected."""
         self._send(event, [])
 
     def _send(self, message: Mapping[str, object], fds: list[int]) -> None:
@@ -212,11 +213,11 @@ class AgentLink:
         self._update(connection)
 
     def _update(self, connection: AgentConnection) -> None:
-        """Drops a broken connection, or else makes the poller wait for room to write if that is needed."""
+        """Drops a broken connection. Otherwise watches it for writability while it has unsent output."""
         if self._connection is not connection:
             return
         if connection.broken:
             self._disconnect()
         elif connection.awaits_room != connection.has_unsent:
             connection.awaits_room = connection.has_unsent
-            self._poller.watch_writable(connection.fileno(), connection.has_unsent)
+            self._poller.watch_writable(connection.fileno(), wanted=connection.has_unsent)
