@@ -35,8 +35,8 @@ class EvictionSignal(Enum):
     PIDS = "pid.available"
 
 
-# The default thresholds, as (percentage of the capacity, absolute amount), of which the smaller applies.
-# Kubernetes' fixed 100 MiB of memory would be too much for small machines.
+# The default thresholds, as (percentage of the capacity, maximum). `capped_percentage` takes the smaller of
+# the two, because Kubernetes' fixed 100 MiB of memory would be too much for small machines.
 _DEFAULTS: Mapping[EvictionSignal, tuple[int, int]] = {
     EvictionSignal.MEMORY: (5, 100 * MIB),
     EvictionSignal.DISK: BYTES_THRESHOLD,
@@ -111,13 +111,17 @@ def parse_thresholds(words: Iterable[str]) -> dict[EvictionSignal, str]:
 
 
 def threshold(signal: EvictionSignal, settings: Mapping[EvictionSignal, str], capacity: int) -> int:
-    """Returns the amount that must stay available. It is 0 for inodes if they are unlimited."""
+    """Returns the amount that must stay available.
+
+    It is 0 if `capacity` is 0, which a file system without a limit on inodes reports for them.
+    """
     text = settings.get(signal)
     if not capacity:
         return 0
     if text is None:
         return capped_percentage(capacity, _DEFAULTS[signal])
     if text.endswith("%"):
+        # `milli` returns the percentage times 1000.
         return capacity * parse_quantity(text[:-1]).milli() // 100_000
     return parse_quantity(text).value()
 
@@ -150,8 +154,7 @@ def shortages(
 ) -> list[Shortage]:
     """Returns the thresholds that are met, with memory first because it is the most urgent.
 
-    `percent` scales all thresholds. For example, with 120 a signal is also returned if it is less than 20%
-    above its threshold.
+    `percent` scales all thresholds. For example, 120 treats a threshold of 100 MiB as one of 120 MiB.
     """
     found = []
     for signal in EvictionSignal:
@@ -174,9 +177,10 @@ class Candidate:
 
 
 def request_of(pod: core.Pod, resource: str) -> int:
-    """Returns the request to compare a pod's usage with: the pod-level request, or its containers' sum.
+    """Returns how much of a resource a pod requests, including `spec.overhead`.
 
-    `spec.overhead` is added, unless that request is 0. Source: Kubernetes' GetResourceRequestQuantity.
+    If the pod requests none of it apart from the overhead, the result is 0.
+    Source: Kubernetes' GetResourceRequestQuantity.
     """
     without_overhead = core.PodSpec(
         initContainers=pod.spec.initContainers, containers=pod.spec.containers, resources=pod.spec.resources
@@ -186,7 +190,7 @@ def request_of(pod: core.Pod, resource: str) -> int:
 
 
 def is_never_evicted(pod: core.Pod) -> bool:
-    """Whether the pod is critical to the kubelet: it has a system priority, or it is a static pod."""
+    """Whether the pod is critical, as Kubernetes defines it: it has a system priority, or is a static pod."""
     return pod.spec.priority >= CRITICAL_PRIORITY or is_static(pod)
 
 
@@ -207,9 +211,9 @@ def victim(candidates: Iterable[Candidate]) -> Candidate | None:
 def is_worth_stopping(pod: Candidate, shortage: Shortage) -> bool:
     """Returns whether evicting a pod with local PersistentVolumes would relieve a full disk enough.
 
-    Such a pod may be unable to run on another node, and its volumes stay on the disk. So it is evicted only
-    if `pod.used`, which counts its logs, writable layers and emptyDirs but not its PersistentVolumes, is at
-    least a tenth of the missing space.
+    Evicting it is costly, because its volumes tie it to this node, and frees none of their space. So it has
+    to free at least a tenth of the amount by which the disk is below the threshold. What it frees is
+    `pod.used`: its logs, writable layers and emptyDirs.
     """
     return pod.used * 10 >= shortage.threshold - shortage.available
 

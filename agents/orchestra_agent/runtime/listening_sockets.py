@@ -1,10 +1,11 @@
 """The interface through which the node agent gets the listening sockets for NodePort Services.
 
-The agent's userspace proxy accepts connections on these sockets, and forwards them to the Services' pods.
+The agent has a userspace proxy, in the role of kube-proxy. It accepts connections on these sockets, and
+forwards them to the Services' pods.
 
-`LocalRuntime`, the agent's container runtime, implements the interface with sockets of the spawner, the
-process that starts the containers. The spawner outlives the agent, so its sockets stay open while the agent
-restarts. `OwnSockets` is the fallback, whose sockets belong to the agent itself.
+`LocalRuntime`, the agent's container runtime, implements the interface. It has the sockets opened by the
+spawner, the separate process that starts the containers, which passes their file descriptors to the agent and
+keeps copies. So the ports stay open while the agent restarts. `OwnSockets` works without a spawner.
 """
 
 import socket
@@ -22,7 +23,7 @@ class SocketProvider(Protocol):
         ...
 
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Stops listening everywhere but at `places`, each of which is a host and a port."""
+        """Closes the provider's own copies of its sockets, except at the (host, port) pairs in `places`."""
         ...
 
 

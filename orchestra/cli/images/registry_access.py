@@ -1,10 +1,12 @@
 """Pushes and finds container images, for `orchestra push`, `up --watch`, `image save` and `image load`.
 
-Images are pushed to the registry that is built into the masters (control plane servers). A reference to an
-image there has no host. An `ImageTree` is an image's manifest with its blobs, or an index with its images. A
-`Recipe` describes how to build an image, and a `BuildWorkspace` is the scratch space of one command, which
-also prints its progress. The `Session` has the command's API client, the values of its flags (`options`), and
-the arguments after `--` (`trailing_arguments`), which become the image's command.
+Unlike in Kubernetes, the masters (control plane servers) have a built-in registry, to which images are
+pushed. The name of an image in it has no registry host: it is simply `web:1`, for example.
+
+An `ImageTree` is an image's manifest with its blobs, or an index with its images. A `Recipe` describes how to
+build an image, and a `BuildWorkspace` is the scratch space of one command, which also prints its progress.
+The `Session` has the command's API client, the values of its flags (`options`), and the arguments after `--`
+(`trailing_arguments`), which become the image's command.
 
 This module imports aiohttp, which is slow, so import it lazily.
 """
@@ -44,7 +46,8 @@ if TYPE_CHECKING:
 def name_in_masters_registry(reference: Reference) -> Reference:
     """Returns the name under which the masters store an image.
 
-    It has no registry host, because a node pulls an image whose name has a host from that host instead.
+    A node looks for an image in the masters' registry only if its name has no host. So the host is dropped,
+    or becomes part of the repository: quay.io/team/web becomes quay-io/team/web.
     """
     if not reference.host:
         return reference
@@ -74,11 +77,13 @@ def nodes_of(objects: Sequence["core.Node"]) -> list[TargetNode]:
     found = []
     for each in objects:
         node_labels = each.metadata.labels
-        # The label has the Arm version, such as v7, and exists only on 32-bit Arm nodes.
+        # Only 32-bit Arm nodes have the label VARIANT. Its value is the Arm version, such as v7.
         name = f"{each.status.nodeInfo.architecture}/{node_labels.get(labels.VARIANT, '')}"
         if parts := re.fullmatch(r"([a-z0-9]+)/(v\d)?", name):
-            # The node's platform, and the versions of its Python and its C library.
-            target = NodeTarget.from_labels(Platform("linux", *parts.groups("")).normalized(), node_labels)
+            platform = Platform("linux", *parts.groups(default="")).normalized()
+            # An image can use the Python and the C library that are installed on the node, so `target` also
+            # has their versions, which the node publishes as labels.
+            target = NodeTarget.from_labels(platform, node_labels)
             # Whether the node's runtime isolates containers in Linux namespaces.
             has_namespaces = node_labels.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES
             found.append(TargetNode(each.metadata.name, target, has_namespaces))
@@ -95,7 +100,7 @@ class RegistryAccess:
     workspace: BuildWorkspace
     # Closes the other registries that `find` opens.
     _stack: AsyncExitStack
-    # The API client for the cluster that `orchestra up` has started, in place of the session's.
+    # `orchestra up` can start a cluster itself. This is then the API client to use instead of the session's.
     _client: "Client | None" = None
 
     async def cluster(self) -> TargetCluster:
@@ -112,11 +117,11 @@ class RegistryAccess:
         """Returns the Dockerfile builder that the user has chosen, such as "podman", or "" for automatic.
 
         The flag --builder (BUILDER) takes precedence over the environment variable $ORCHESTRA_BUILDER. In
-        both, the value NO_BUILDER means to build without the Dockerfile.
+        both, the value NO_BUILDER means to ignore the Dockerfile, and pack the files of `source` directly.
 
-        A builder that only the variable names is ignored if the folder has no Dockerfile. It is also ignored
-        if the user passes an option for builds without a Dockerfile: --base, --python, --include, or a
-        command after `--`.
+        The variable may have been set for other projects. So a builder from it, unlike one from the flag, is
+        ignored if `source` has no Dockerfile, or if the user passes an option for builds without one: --base,
+        --python, --include, or a command after `--`.
         """
         options = self.session.options
         name = os.environ.get("ORCHESTRA_BUILDER") or "auto"
@@ -143,7 +148,7 @@ class RegistryAccess:
         if not options.base:
             return recipe
         # Without --platform, the base image is needed for the platforms of the cluster's nodes.
-        wanted = platforms or platforms_for((await self.cluster()).nodes, ())
+        wanted = platforms or platforms_for((await self.cluster()).nodes, given=())
         name, base = await self.find(parse_reference(options.base), wanted, may_lack=not platforms)
         return recipe._replace(base=base, base_is_from_masters=not name.host)
 
@@ -155,6 +160,7 @@ class RegistryAccess:
             if not error.status:
                 raise Unavailable(f"cannot reach the registry: {error}") from error
             raise
+        # `size` counts the uploaded bytes, and `total` those of the whole image.
         if not sent.size:
             return f"the masters already have all {size_text(sent.total)}"
         return f"sent {size_text(sent.size)} of {size_text(sent.total)}"
@@ -189,20 +195,25 @@ class RegistryAccess:
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
-        # The places to try are the mirrors in the file of --registries, and then the image's own registry.
-        # A place has a host, the image's repository there, and `endpoints`, which say how to connect to it.
-        for each in load_registries(registries_file(self.session)).places(name.qualified()):
-            # These come from Docker's credential helpers and config.json. The place's configured login is
-            # tried before them.
-            saved = await saved_logins(each.host, each.repository, errors.append)
-            logins = filter(None, (each.endpoints[0].login, *saved))
+        # The sources are the mirrors in the file that --registries names, and then the image's own registry.
+        # A source's `endpoints` are its URLs, each with its connection settings.
+        for source in load_registries(registries_file(self.session)).places(name.qualified()):
+            configured_login = source.endpoints[0].login
+            # The user's logins from Docker's credential helpers and config.json.
+            saved = await saved_logins(source.host, source.repository, warn=errors.append)
+            logins = filter(None, (configured_login, *saved))
             # Try each login, and then anonymous access, for as long as the registry refuses them.
             for login in (*logins, None):
-                registry = RegistryClient([replace(endpoint, login=login) for endpoint in each.endpoints])
+                registry = RegistryClient([replace(endpoint, login=login) for endpoint in source.endpoints])
                 await self._stack.enter_async_context(registry)
                 try:
                     image = await transfers.find(
-                        registry, each.repository, name.version, platforms, self.workspace, may_lack=may_lack
+                        registry,
+                        source.repository,
+                        name.version,
+                        platforms,
+                        self.workspace,
+                        may_lack=may_lack,
                     )
                 except RegistryError as error:
                     errors.append(str(error))
@@ -222,8 +233,8 @@ async def open_registry_access(
 ) -> AsyncIterator[RegistryAccess]:
     """Opens the masters' registry and the scratch space for one command. Raises: OrchestraError.
 
-    `print_progress` gets the progress messages. `up_server` and `up_client` reach the masters that `orchestra
-    up` has started, in place of the session's server.
+    `print_progress` gets the progress messages. If `orchestra up` has started a cluster itself, `up_server`
+    and `up_client` are its address and its API client, which are used instead of the session's.
     """
     with open_workspace(print_progress) as workspace:
         async with masters_registry(session, up_server) as masters, AsyncExitStack() as stack:

@@ -3,8 +3,8 @@
 The checks themselves are pure functions in `objects/findings` and `hosts/doctor`. Each returns "findings": a
 problem with its remedy. A "fatal" finding makes the examination fail, and any other is a warning.
 
-A "master" is a control plane server, and a "member" is a master in the Raft group. The module `edge` has the
-checks for NetworkPolicies, and for the nodes' proxy for Ingresses and Gateways.
+A "master" is a control plane server. The masters form a Raft group, so the API lists them as "members". The
+module `edge` has the checks for NetworkPolicies, and for the proxy that serves Ingresses on the nodes.
 """
 
 import asyncio
@@ -125,27 +125,28 @@ class ClusterChecks:
             remedy = (
                 "get credentials with `orchestra user create` on a master, and `orchestra config import` them"
             )
-        # The finding is fatal only if the user has named a cluster. Otherwise they may not need access to the
-        # cluster that happens to run on this machine.
+        # If the user has configured no server, the command has only tried the default local address. A
+        # cluster that answers there may be someone else's, so lacking access to it is only a warning.
         is_fatal = self._session.settings.is_server_configured
         self.findings.append(Finding(str(error), remedy, is_fatal=is_fatal))
 
     async def _check_cluster_state(self, versions: dict[str, str]) -> None:
         """Runs the checks that need a Raft leader. `versions` has each master's Orchestra version by name."""
         client = self._session.client
-        # The status lists the master's background tasks ("actors"), and for each node the masters that it
-        # cannot reach ("detours"). With `try_masters`, the nodes first try to connect to every master.
+        # `try_masters` makes the nodes test their connections to all masters first.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
+            # Reports the master's background tasks that have failed.
             self.findings += cluster.actor_findings(status)
+            # Reports the masters that some nodes cannot reach. `detours` lists these masters for each node.
             self.findings += masters.detour_findings(status.detours, self._members)
         nodes = await self._fetch_or_skip("the nodes", client.list(NODE))
         if nodes is not None:
             self.findings += cluster.node_findings(nodes.items)
         self.findings += version_findings(__version__, versions, nodes.items if nodes else ())
-        # The problems of workloads and pods ("applications"), and of Ingresses, Gateways, routes and Services
-        # ("sites").
+        # In the output, "applications" are workloads and pods. "Sites" are Ingresses, Gateways, their routes,
+        # and Services.
         if problems := await self._fetch_or_skip(
-            "applications and sites", problem_findings(self._session, self.skipped.append)
+            "applications and sites", problem_findings(self._session, on_skipped=self.skipped.append)
         ):
             self.findings += problems
         if volumes := await self._fetch_or_skip("the volumes", client.list(PERSISTENT_VOLUME)):
@@ -158,20 +159,21 @@ class ClusterChecks:
                 "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
             )
         security = await self._fetch_or_skip("the cluster's security", client.security_status())
-        # Turning on authentication takes several stages. At SECURE, every caller needs credentials.
+        # `stage` is how far `orchestra cluster secure` has got. Only at SECURE do all callers need
+        # credentials.
         if security and security.stage != SECURE:
             self.findings.append(_INSECURE_CLUSTER)
 
     async def _check_routes_and_policies(self, nodes: Sequence[core.Node]) -> None:
         client = self._session.client
-        if (await client.list(NETWORK_POLICY, "", limit=1)).items:
+        if (await client.list(NETWORK_POLICY, limit=1)).items:
             # Reports the Ready nodes that cannot enforce NetworkPolicies.
             self.findings += edge.policy_findings(nodes)
         # The names of the IngressClasses that Orchestra's own ingress controller serves.
         classes = served_names([*(await client.list(INGRESS_CLASS)).items])
-        ingresses = [each for each in (await client.list(INGRESS, "")).items if class_of(each) in classes]
+        ingresses = [each for each in (await client.list(INGRESS)).items if class_of(each) in classes]
         self.has_routes = bool(ingresses)
-        events = await client.list(EVENT, "", fields="involvedObject.kind=Node")
+        events = await client.list(EVENT, fields="involvedObject.kind=Node")
         self.findings += edge.proxy_findings(nodes, events.items)
         # This machine tries to connect to the proxy's HTTP and HTTPS ports, at the first address in the
         # status of any Ingress that has one. Each attempt gives the reason why it failed, or "".
@@ -195,7 +197,8 @@ class ClusterChecks:
 
     async def _fetch_version(self, member: api.ClusterMember) -> tuple[str, str] | None:
         """Returns a master's name and Orchestra version, or None if the master does not answer."""
-        # `active` is whether the Raft leader has heard from the member lately. Only the leader sets it.
+        # `active` is whether the Raft leader has heard from the member lately. It is unset in a list of
+        # members that comes from a follower.
         if not member.api_address or (member.HasField("active") and not member.active):
             return None
         credentials = self._session.credentials

@@ -5,10 +5,12 @@ question (`source`) with its pods, sorted into `placed` (on a node), `waiting` (
 (of an older template, to be replaced by a rollout). The pods that the workload's controller has yet to create
 are built here as *drafts*, and count as waiting.
 
-A subject also describes its rollout. `rolls` is whether a new template starts a rolling update. `order` says
-which old pod a new pod replaces: by default any, with BY_NAME the one of the same name, and with BY_NODE the
-one on the same node. `unavailable` is the rollout's maxUnavailable. With BY_NAME and BY_NODE, it is 1 if the
-old pod leaves before the new one is placed, and 0 if it leaves afterwards.
+A subject also describes how its pods are replaced:
+- `rolls` is whether a change of the pod template starts a rolling update.
+- `order` says which old pod a new pod replaces: by default any, with BY_NAME the one of the same name, and
+  with BY_NODE the one on the same node.
+- `unavailable` is a Deployment's maxUnavailable. With BY_NAME and BY_NODE it is only a flag: 1 if an old pod
+  is deleted before its replacement gets a node, and 0 if afterwards.
 
 A pod is `is_active` if it has neither finished nor been deleted. `target_of` returns a name such as
 `deployment/web`, and `spec_of` the spec of a pod or of a workload's pod template. `ClusterReader.note` adds a
@@ -55,8 +57,9 @@ if TYPE_CHECKING:
 
 # At most this many pods are drafted for a workload.
 DRAFTS_MAX: Final = 5000
-# The limit for pods with PersistentVolumeClaims, each of which costs an extra pass over all nodes.
+# A smaller limit for pods with PersistentVolumeClaims, whose volumes have to be checked against every node.
 DRAFTS_WITH_CLAIMS_MAX: Final = 100
+# The kinds that can control a pod or a ReplicaSet, by name. A CronJob controls only Jobs.
 _BY_KIND: Final = {kind.kind: kind for kind in WORKLOADS if kind is not kinds.CRON_JOB}
 
 
@@ -70,16 +73,17 @@ class SubjectBuilder:
     async def build(self, obj: Any, file: str = "") -> SchedulingSubject:
         """Returns the subject for a workload or a pod. The subject of a workload's pod is that workload.
 
-        `file` names the manifest that the object comes from, or is "" for an object from the cluster.
+        `file` names the manifest that the object comes from, or is "" for an object from the cluster. For a
+        manifest's pod that is already in the cluster unchanged, the caller passes the stored pod. That pod is
+        examined without its workload.
         """
         if kind_of(obj) is not kinds.POD:
             subject = await self._of_workload(obj)
         elif obj.metadata.resourceVersion:
-            # The pod exists in the cluster. A pod from a manifest has a resourceVersion only if applying it
-            # would change nothing, and is then examined without its workload.
+            # Only a stored pod has a resourceVersion.
             subject = await self._of_pod(obj, alone=bool(file))
         else:
-            # Applying the manifest would create this pod, or replace the existing pod of the same name.
+            # The pod is only in a manifest. If a stored pod has the same name, this one would replace it.
             pods = await self._reader.pods(obj.metadata.namespace)
             old = [pod for pod in pods if pod.metadata.name == obj.metadata.name and is_active(pod)]
             subject = await self._add_drafts(
@@ -87,7 +91,7 @@ class SubjectBuilder:
             )
         # Either all pods of a subject use claims or none does, so it is enough to check the first.
         if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
-            # The reader keeps these claims, volumes and storage classes for the simulation.
+            # The simulation later gets this same object from the reader, with the claims added below.
             storage = await self._reader.read_storage(obj.metadata.namespace)
             if kind_of(subject.source) is kinds.STATEFUL_SET:
                 stateful_set = cast("apps.StatefulSet", subject.source)
@@ -96,7 +100,7 @@ class SubjectBuilder:
                         storage.add_claim(
                             stateful_set_claims.new_claim(stateful_set, template, pod.metadata.name)
                         )
-        # The flags with which the user has chosen the cluster, for the commands that the answer suggests.
+        # Flags such as --context, which the commands that the answer suggests have to repeat.
         flags = self._reader.access.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
@@ -214,8 +218,8 @@ class SubjectBuilder:
             return _with_pods(subject, pods), revision
         for each in history:
             if same_template(each.template, obj.spec.template):
-                # `holder` is the ControllerRevision. A DaemonSet labels its pods with that object's hash, and
-                # a StatefulSet with its name.
+                # `each.holder` is the ControllerRevision. A DaemonSet (BY_NODE) labels its pods with that
+                # object's hash, and a StatefulSet with its name.
                 revision = (
                     hash_of(cast("apps.ControllerRevision", each.holder))
                     if subject.order is ReplacementOrder.BY_NODE
@@ -231,7 +235,7 @@ class SubjectBuilder:
         subject, revision = await self._add_pods_by_revision(
             obj, SchedulingSubject(obj, order=ReplacementOrder.BY_NAME, unavailable=1, rolls=rolls)
         )
-        # The StatefulSet controller's input for building a pod: the set, no pods, and the current revision.
+        # `new_pod` below takes its input in this form. The empty tuple stands for the existing pods.
         observed = stateful_sets.StatefulSetObserved(
             obj, (), [apps.ControllerRevision(metadata=meta.ObjectMeta(name=revision))]
         )
@@ -244,7 +248,8 @@ class SubjectBuilder:
         return await self._add_drafts(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
     async def _of_daemon_set(self, obj: apps.DaemonSet) -> SchedulingSubject:
-        # This tells on which nodes the DaemonSet's current spec runs, and builds its pods.
+        # A `DaemonSetGeneration` interprets a DaemonSet's spec. This first one serves only to read the update
+        # strategy. The second, which knows the revision, chooses the nodes and builds the pods.
         daemon = DaemonSetGeneration(obj, revision="")
         subject = SchedulingSubject(
             obj,
@@ -266,8 +271,9 @@ class SubjectBuilder:
                 drafts[-1].metadata.name = f"{obj.metadata.name}-new-{node}"
         if not nodes and not nodes_with_pod:
             self._reader.note(f"{target_of(obj)} wants a pod on no node. The answer is for one new pod.")
-            drafts.append(daemon.pod_for(""))
+            drafts.append(daemon.pod_for(node=""))
             drafts[0].metadata.name = f"{obj.metadata.name}-new"
+            # `pod_for` has pinned the pod to a node by its affinity. Restore the template's affinity.
             drafts[0].spec.affinity.CopyFrom(spec_of(obj).affinity)
         return await self._add_drafts(subject, drafts)
 
@@ -315,7 +321,7 @@ def _parallel_pods(job: batch.Job) -> int:
 
 
 def _reduce_to_agent_checks(spec: core.PodSpec) -> None:
-    """Rewrites a spec with a nodeName, so that the scheduler's filters check only what its agent would."""
+    """Rewrites a spec with a nodeName, so that scheduling it checks only what a kubelet would check."""
     pin_to_node(spec, spec.nodeName)
     spec.affinity.podAffinity.Clear()
     spec.affinity.podAntiAffinity.Clear()

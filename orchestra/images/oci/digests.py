@@ -23,7 +23,10 @@ def check_digest(text: object) -> str:
 
 
 class Digester:
-    """Computes a digest incrementally, with the same algorithm as the digest `like`."""
+    """Computes a digest incrementally.
+
+    The algorithm is the part of `like` before the colon, so a caller can pass the digest that it expects.
+    """
 
     def __init__(self, like: str = "sha256:") -> None:
         self._hash = hashlib.new(like.partition(":")[0])
@@ -35,7 +38,7 @@ class Digester:
 
 
 def digest_of(data: bytes, like: str = "sha256:") -> str:
-    """Returns the digest of `data`, computed with the algorithm of the digest `like`."""
+    """Returns the digest of `data`. The algorithm is the part of `like` before the colon."""
     digester = Digester(like)
     digester.update(data)
     return digester.digest()

@@ -16,9 +16,9 @@ DOCKER_LAYER_GZIP: Final = "application/vnd.docker.image.rootfs.diff.tar.gzip"
 INDEXES: Final = (OCI_INDEX, DOCKER_INDEX)
 MANIFESTS: Final = (OCI_MANIFEST, DOCKER_MANIFEST)
 CONFIGS: Final = (OCI_CONFIG, DOCKER_CONFIG)
-LAYER_FAMILIES: Final = ("application/vnd.oci.image.layer.", "application/vnd.docker.image.rootfs.")
+LAYER_PREFIXES: Final = ("application/vnd.oci.image.layer.", "application/vnd.docker.image.rootfs.")
 
 
 def is_layer(media_type: str) -> bool:
     """Returns whether a media type is that of a layer: a tar archive of files, compressed or not."""
-    return media_type.startswith(LAYER_FAMILIES) and media_type.endswith(("tar", "gzip", "zstd"))
+    return media_type.startswith(LAYER_PREFIXES) and media_type.endswith(("tar", "gzip", "zstd"))

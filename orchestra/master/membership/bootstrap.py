@@ -1,4 +1,4 @@
-"""Decides how a master with an empty data directory becomes a member of a Raft group.
+"""Decides how a master (a control plane server) with an empty data directory becomes a Raft member.
 
 It founds a cluster alone, founds one together with the other masters of --initial-cluster, or joins a running
 cluster (--join). `embedded_backend.py` calls `prepare_bootstrap` before it opens the store. Hello is the RPC
@@ -87,7 +87,9 @@ def _unusable(data_dir: Path, error: OSError) -> OrchestraError:
 async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: MasterKeys) -> None:
     """Waits until a majority of the masters, counting this one, confirms that this master is new.
 
-    A member that lost its disk has forgotten its votes, so with its old id it could let two masters lead.
+    A member that lost its disk has forgotten its Raft votes. Under its old id it could vote twice in one
+    term, and so help to elect two leaders.
+
     Raises: OrchestraError if this master has run in the cluster before, or another master belongs to a
     different cluster.
     """
@@ -109,8 +111,8 @@ async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: Ma
                     "and start it with --join and the string of `orchestra token create --role master`"
                 )
             elif causes.UNTRUSTED in answer.message and address not in untrusted:
-                # The other master's TLS certificate is not trusted. The masters of a new cluster derive a
-                # temporary certificate authority from their shared --token.
+                # The error's text says that the other master's TLS certificate is not trusted. The masters of
+                # a new cluster trust each other by a certificate authority that each derives from --token.
                 untrusted.add(address)
                 log.warning(
                     "a master has another secret: give all the same --token and names", address=address
@@ -131,12 +133,12 @@ def _check_hello(
     settings: MasterSettings, planned: Bootstrap, address: str, answer: pb.HelloResponse
 ) -> None:
     """Raises OrchestraError if another master's answer shows that this master must not start as new."""
-    # An empty answer comes from a master that is new too.
+    # `answer.cluster` is the other master's cluster id. It is empty if that master is new too.
     if not answer.cluster:
         return
     name = settings.name
     advice = "start it with --join and the API address of another master in place of --initial-cluster"
-    # The `context` of a Raft configuration has the serialized list of members.
+    # `answer.configuration` is its Raft configuration, whose opaque field `context` holds the member list.
     members = pb.Membership.FromString(answer.configuration.context).members
     own = next((member for member in members if member.name == name), None)
     # `started` means that the member has run at least once, and so may have voted.

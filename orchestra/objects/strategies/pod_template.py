@@ -1,7 +1,7 @@
 """The API strategy for PodTemplate: its rules for writes, and how it is printed.
 
 A PodTemplate is a stored template for pods. No controller acts on it. The base class in `strategy.py`
-documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
+documents each attribute and hook of a strategy. The API server uses the instance `STRATEGY`.
 """
 
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "PodTemplate": {
         "": "A stored template for pods.",
@@ -23,8 +23,9 @@ DOCS = {
 
 
 class PodTemplateStrategy(Strategy[core.PodTemplate]):
-    """The strategy for PodTemplates. They have a generation, although they have no spec."""
+    """The strategy for PodTemplates."""
 
+    # By default, only kinds with a field `spec` have a metadata.generation.
     has_generation = True
     columns = ("NAME", "CONTAINERS", "IMAGES", "POD LABELS")
     docs = DOCS

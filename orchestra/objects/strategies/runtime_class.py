@@ -4,8 +4,7 @@ A RuntimeClass is a container runtime configuration, which a pod selects in spec
 class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects.
-`errors.with_kubernetes_*` records the field path or reason that Kubernetes reports, where ours differs.
+Orchestra's own gRPC API succeed with a warning, because the earlier release 0.4.0 accepted such objects.
 """
 
 from collections.abc import Iterator
@@ -56,9 +55,13 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
         errors.check("handler", obj.handler, names.dns_label)
         validate_resource_list(errors, obj.overhead.podFixed, "overhead.podFixed")
         validate_labels(errors, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
-        # Kubernetes reports these errors at paths such as scheduling.tolerations.tolerations[0].
-        toleration_errors = errors.with_kubernetes_path("scheduling", "scheduling.tolerations")
-        validate_tolerations(toleration_errors, obj.scheduling, "scheduling")
+        # REST clients get the same field paths as from Kubernetes, which repeats a word in them:
+        # scheduling.tolerations.tolerations[0] where our own path is scheduling.tolerations[0].
+        toleration_errors = errors.with_kubernetes_path(
+            path="scheduling", kubernetes_path="scheduling.tolerations"
+        )
+        validate_tolerations(toleration_errors, obj.scheduling, path="scheduling")
+        # `unique` reports a toleration that is already in `seen`, and otherwise adds it there.
         seen = set[tuple[str, ...]]()
         for index, each in enumerate(obj.scheduling.tolerations):
             identity = (each.key, each.operator, each.value, each.effect)

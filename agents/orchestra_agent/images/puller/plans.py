@@ -81,10 +81,9 @@ class PullPlan(NamedTuple):
 def _layers_of(manifest: Manifest) -> list[Descriptor]:
     """Returns the manifest's layers. Like containerd, it skips entries whose media type is not a layer's.
 
-    LAYER_FAMILIES are the prefixes of such media types. `media_types.is_layer` also requires a supported
-    archive format.
+    Unlike `media_types.is_layer`, it does not require a supported archive format.
     """
-    return [each for each in manifest.layers if each.media_type.startswith(media_types.LAYER_FAMILIES)]
+    return [each for each in manifest.layers if each.media_type.startswith(media_types.LAYER_PREFIXES)]
 
 
 def _normalize_keys(document: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,8 +1,8 @@
 """Derives from HAProxy's request counters when each Service was last used through the ingress proxy.
 
-Each node runs HAProxy as its ingress proxy. The control plane scales a workload to zero once its Service has
-been idle on all nodes. `sleeping.py` reads the counters periodically and passes them to this module, which
-does no I/O.
+Each node runs HAProxy as its ingress proxy. Unlike Kubernetes, Orchestra can scale a workload to zero once
+its Service has been idle on all nodes. `sleeping.py` reads the counters periodically and passes them to this
+module, which does no I/O.
 """
 
 from collections.abc import Iterable, Mapping
@@ -13,8 +13,9 @@ from orchestra_agent.network.ingress.haproxy.desired import Address, RequestCoun
 class LastUseTracker:
     """Tracks when each Service was last used.
 
-    A recorded time may be later than the real last use, which errs towards keeping a Service's pods. A
-    reload of HAProxy counts as use, because the last counts of the old worker process are lost.
+    A recorded time may be later than the real last use, which at worst delays the scaling to zero. A reload
+    of HAProxy counts as a use of every Service: the old worker process's final counts are lost, so
+    requests since the previous reading could go unnoticed.
     """
 
     def __init__(self) -> None:

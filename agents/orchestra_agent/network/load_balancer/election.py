@@ -6,10 +6,10 @@ This is a state machine without I/O, which `speaker.py` drives. As in VRRP witho
 each side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message.
 
 A holder is *deaf* if it can send but not receive. It cannot distinguish that from a quiet link, so it
-advertises its *silence*: the number of intervals since its interface last received any packet. If that is
-above 0, a candidate broadcasts a *ping*, an extra advertisement that gives the holder something to receive.
-If the silence keeps growing nevertheless, the others ignore the holder's claims. A *frame* here always means
-an advertisement on the link.
+advertises its *silence*: the number of intervals since its interface last received any packet. When a
+candidate sees a silence above 0, it tests the holder with a *ping*: an extra advertisement, which resets the
+holder's silence if it arrives. If the silence keeps growing, the others ignore the holder's claims. A *frame*
+is the Ethernet frame of any agent's advertisement, including a ping.
 
 A *block* is the 256 addresses that share a prefix (an address without its last byte). Sets of addresses are
 `Blocks`, which map each prefix to a bitmap, in which bit N stands for the address whose last byte is N. All
@@ -34,16 +34,19 @@ _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)
 # Announcements are also repeated at this interval. During a partition, another holder may have overwritten
 # the neighbours' ARP caches and then gone away.
 _REFRESH_MS: Final = 10_000
-# After a silence of at least _DEAF_SILENCE, an agent that receives packets again keeps advertising the old
-# value for this long. So when a partition heals, the holder that was cut off still loses to the other one.
+# When a partition heals, two holders meet, and the one with the longer silence has to yield. But the first
+# packet that it receives would reset its silence to 0. So once a silence has reached _DEAF_SILENCE, the agent
+# advertises no lower value for this long.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
-# A holder is deaf once its silence is at least _DEAF_SILENCE and `_SilentHolder.misses` is _DEAF_MISSES.
+# A holder counts as deaf once its silence is at least _DEAF_SILENCE intervals, and has grown _DEAF_MISSES
+# times although a frame was broadcast in between.
 _DEAF_SILENCE = 3
 _DEAF_MISSES = 2
 # The limit on remembered claims, and separately on remembered silent holders.
 CLAIMS_MAX: Final = 16_384
-# The content of a ping from an agent that holds nothing: one empty block, since a frame needs at least one.
+# The content of a ping from an agent that holds nothing. An advertisement needs at least one block, so this
+# has the IPv4 prefix 0.0.0 with an empty bitmap.
 PING_BLOCKS: Final[Blocks] = {bytes(3): 0}
 
 
@@ -69,8 +72,8 @@ class ElectionOutput:
     advertisement: Advertisement | None = None
     # The addresses to announce to the neighbours with ARP or NDP.
     announce: Blocks = field(default_factory=dict)
-    # Whether a holder seems to be dead or deaf, so that its node's pods may be unreachable too. The agent
-    # then checks at once which other nodes it can still reach.
+    # Whether another holder seems to be dead or deaf, so that the pods on its node may be unreachable too.
+    # The caller then triggers an immediate check of which nodes this one can still reach.
     alarm: bool = False
 
 
@@ -82,8 +85,9 @@ class _SilentHolder:
     silence: int = 0
     # When this record is dropped, unless another advertisement renews it.
     expires_at: int = 0
-    # The value of `Election._frame_count` just after the holder's last advertisement. If that counter has
-    # grown since, another frame was broadcast, which the holder should have received.
+    # A copy of `Election._frame_count`, taken when the holder's last advertisement arrived. If the counter is
+    # higher at its next one, some agent has broadcast a frame in between, which should have ended its
+    # silence.
     frame_count: int = 0
     # How often its silence has grown although it should have received a frame.
     misses: int = 0
@@ -118,7 +122,8 @@ class Election:
         self._advertise_at = 0
         # When the interface last received a packet.
         self._received_at = 0
-        # The silence in this agent's last advertisement, and when _SILENCE_KEPT_MS ends for that value.
+        # The silence in this agent's last advertisement. If it is at least _DEAF_SILENCE, it is not lowered
+        # before `_silence_until`.
         self._silence = 0
         self._silence_until = 0
         # By the holder's identity.
@@ -157,8 +162,8 @@ class Election:
     def handle_advertisement(self, advertisement: Advertisement, *, is_sibling: bool = False) -> None:
         """Processes another agent's advertisement.
 
-        A *sibling* is another agent on this machine. Its advertisements arrive over loopback, and so are no
-        evidence that the interface works.
+        `is_sibling` means that the sender runs on this same machine, which can host several nodes. Its
+        advertisements arrive over loopback, and so are no evidence that the interface works.
         """
         if advertisement.sender == self._identity:
             return
@@ -181,8 +186,8 @@ class Election:
 
     def _track_silence(self, advertisement: Advertisement) -> bool:
         """Records an advertisement from another machine, and returns whether its sender is deaf."""
-        # The advertisement itself counts as a received packet. The caller detects other packets by the
-        # interface's counter, which some drivers update only once a second.
+        # The caller polls the interface's count of received packets, but some drivers update that only once a
+        # second. So the advertisement is recorded as a received packet right here.
         self.record_received_packet()
         frame_count_before = self._frame_count
         self._frame_count += 1
@@ -239,7 +244,7 @@ class Election:
             for prefix, bits in intersection(self._announce_at.pop(at), self.held).items():
                 add(output.announce, prefix, bits)
         is_ping_due = self._ping_at is not None and now >= self._ping_at
-        # An advertisement accompanies each announcement, so that a holder with a better claim reacts at once.
+        # An advertisement accompanies each announcement, so that a rival holder notices the conflict at once.
         is_due = is_ping_due or output.announce or (self.held and now >= self._advertise_at)
         if is_due or self.held != self._advertised:
             output.advertisement = self._advertise()

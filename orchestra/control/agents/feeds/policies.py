@@ -1,13 +1,13 @@
-"""Sends each agent the NetworkPolicies that its pods need, and holds a pod back until they have been sent.
+"""Sends each node agent the NetworkPolicies that its pods need, before it sends the pods themselves.
 
-An agent is the daemon of a node. While it is connected it has a *session*, whose *outbox* queues what is yet
-to be sent to it. `dispatcher.ObjectFeed` owns the `PolicyFeed`, and reports the changes of pods to it.
+The node agent is Orchestra's kubelet, and also enforces the policies. It does not watch the API: the control
+plane pushes objects to it. While it is connected it has a *session*, whose *outbox* queues what is yet to be
+sent to it. `dispatcher.ObjectFeed` owns the `PolicyFeed`, and reports the changes of pods to it.
 
 The *model* (`NodePolicyTracker`, from `objects/traffic`) works out which compiled policies and *groups* each
 node needs. A group is the set of IP addresses that the selectors of a rule's peer match. The model exists
 only while the cluster has policies. Changes of objects are collected, and applied to the model in *passes*.
-The model produces *updates* for agents. An update adds or removes one policy, group or member of a group, and
-`update.piece` is that item as protobuf. Updates are sent in the protobuf message `agent.Order`.
+The model produces *updates* for agents. An update adds or removes one policy, group or member of a group.
 
 A pod that is new on its node, or has new labels, is *held* until a pass has queued the policies for it.
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
@@ -40,7 +40,8 @@ if TYPE_CHECKING:
 
 log = get_logger("agents")
 
-# A node keeps a policy for one or two of these intervals after its last selected pod has gone.
+# The interval between *sweeps*. A sweep removes from each node the policies that have selected no pod there
+# since the previous sweep.
 SWEEP_SECONDS: Final = 15.0
 # A larger policy is compiled in a thread.
 _SMALL_BYTES: Final = 8192
@@ -62,7 +63,7 @@ class PolicyFeed:
         self._endpoints = informers.of(ENDPOINTS)
         self._sessions = sessions
         self._release = release
-        # `ObjectFeed` reads this list when it has to wait until all informers have reached a revision.
+        # The informers that `ObjectFeed` has to include when it waits for its own to catch up with the store.
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # The model. It is None while the cluster has no policies.
         self._model: NodePolicyTracker | None = None
@@ -77,7 +78,8 @@ class PolicyFeed:
         self._lacks_pods = False
         # Whether the next pass has to remove the policies that nodes no longer need.
         self._is_sweep_due = False
-        # The held pods, by uid: the last state that the pod's node may see, or None if the pod is new there.
+        # The held pods, by uid. The value is what the node is shown meanwhile: the pod as it was before its
+        # labels changed, or None if the pod is new there.
         self._held: dict[str, core.Pod | None] = {}
         self._task: asyncio.Task[None] | None = None
         self._sweep: asyncio.TimerHandle | None = None
@@ -113,9 +115,9 @@ class PolicyFeed:
                 self._send([node], update)
 
     def owner_of_address(self, address: str) -> "TrafficEndpoint | None":
-        """Returns the pod, or the node's ingress proxy or DNS server, that has an IP address.
+        """Returns the owner of an IP address: a pod, or the ingress proxy or DNS server that a node runs.
 
-        It is always None without policies.
+        Returns None if the address is unknown, or if the cluster has no policies.
         """
         return self._model.endpoint_at(address) if self._model is not None else None
 
@@ -176,8 +178,8 @@ class PolicyFeed:
     def _endpoints_changed(self, old: core.Endpoints | None, new: core.Endpoints | None) -> None:
         """Recompiles the egress policies when the endpoints of the Service default/kubernetes change.
 
-        An egress rule that allows port 443 or 6443 of an API server also allows the port on which that server
-        really listens. `with_api_rules` takes the servers' addresses and ports from these endpoints.
+        Policies usually allow the API by its ports in Kubernetes, 443 and 6443, but our API servers may use
+        another. For such a policy, `with_api_rules` adds a rule with the real port from these endpoints.
         """
         if self._model is not None and key_of(latest(old, new)) == KUBERNETES_SERVICE_KEY:
             with_egress = (each for each in self._policies.list() if each.spec.egress)
@@ -248,12 +250,13 @@ class PolicyFeed:
         for key, pod in pods.items():
             if pod is not None and pod.metadata.uid in self._held:
                 self._release_held(pod, self._changed_pods.get(key) or pod)
-                await self._run_steps()
+                await yield_if_due()
 
     def _release_held(self, pod: core.Pod, newest: core.Pod) -> None:
         """Releases a pod whose policies have been sent.
 
-        If the pod's labels have changed again since, its newest state stays held until the next pass.
+        `pod` is the state for which they were computed. If `newest` has other labels, it may need other
+        policies, so it stays held until the next pass. A node that has not seen the pod yet then gets `pod`.
         """
         if newest.metadata.labels == pod.metadata.labels:
             del self._held[pod.metadata.uid]
@@ -294,11 +297,11 @@ class PolicyFeed:
             if (policy := self._policies.get(*key)) is not None:
                 is_large = policy.spec.ByteSize() > _SMALL_BYTES
                 compiled = await compute_in_thread_if(
-                    is_large, partial(compile_one, policy), "network-policies"
+                    is_large, partial(compile_one, policy), queue_name="network-policies"
                 )
             await self._run_steps(model.set_policy(key, compiled))
 
-    async def _run_steps(self, steps: Iterable[None] = ()) -> None:
+    async def _run_steps(self, steps: Iterable[None]) -> None:
         """Exhausts a generator that does work in steps, and yields to the event loop when that is due."""
         for _ in chain(steps, [None]):
             await yield_if_due()
@@ -306,8 +309,10 @@ class PolicyFeed:
     def _send(self, nodes: Collection[str], update: "PolicyUpdate") -> None:
         """Queues an update ahead of the outboxes' ordinary updates, so that it arrives before any pod."""
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:
+            # An `Order` is one message to an agent. `update.piece` is the policy, group or member as
+            # protobuf.
             sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:
-                # `key` identifies the policy, group or member. A queued update with the same key is dropped.
+                # This replaces any update for the same policy, group or member that is still in the outbox.
                 session.outbox.push_ahead(update.key, entry)

@@ -1,12 +1,12 @@
-"""Decides the next step of a workload that uses scale to zero. `controller` calls these pure functions.
+"""Decides when to scale an idle workload to zero and back, a feature that Kubernetes lacks.
 
-A workload *sleeps* while it is scaled to zero replicas, and *wakes* when a connection gives it its replicas
-back. A *survey* asks all nodes how long the workload's Services have been idle. Going to sleep has four
-steps:
+`controller.py` calls these pure functions. A workload *sleeps* while it is scaled to zero replicas. It
+*wakes*, which restores its replicas, when a connection to one of its Services arrives. A *survey* asks all
+nodes how long the workload's Services have been idle. Going to sleep has four steps:
 
 1. A survey finds that the Services have been idle long enough.
 2. The workload's endpoints are *withdrawn*: they are marked as not ready while the pods keep running. The
-   nodes then *hold* new connections: they keep them waiting until an endpoint is ready again.
+   nodes' Service proxies then *hold* new connections: they keep them waiting until an endpoint is ready.
 3. A second survey confirms that no connection has arrived in between.
 4. The workload is scaled to zero.
 
@@ -25,14 +25,14 @@ from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, Kind
 from orchestra.objects.kinds.families import WebhookLike
 from orchestra.objects.selectors import selector_from
 
-# Right after a workload was scaled to zero, a wake waits up to this long for the deletion of its pods to
-# begin. Otherwise a pod could get a connection after its controller has decided to delete it.
+# A workload that must wake right after it was scaled to zero first waits up to this long for its old pods to
+# be marked for deletion. Otherwise a held connection could go to a pod that is about to be deleted.
 POD_DELETION_WAIT_NS: Final = NS_PER_SECOND
 # The delay before another survey after a node has not answered. It doubles each time, up to the maximum.
 RETRY_NS: Final = 100 * NS_PER_MS
 RETRY_NS_MAX: Final = 30 * NS_PER_SECOND
-# An event reports silent nodes only after this many consecutive surveys have failed, because a few fail
-# whenever another master becomes the leader.
+# After this many consecutive failed surveys, an Event names the nodes that do not answer. A few failures are
+# normal when another master becomes the leader.
 FAILED_SURVEYS_BEFORE_EVENT: Final = 6
 
 
@@ -60,8 +60,8 @@ class SurveyResult:
 class SleepState:
     """The state of a workload that one plan passes to the next. It is only in the leader's memory."""
 
-    # The start of the current idle period: it is moved forward whenever the workload is found in use or not
-    # ready. While the workload sleeps, the time at which it was scaled to zero.
+    # When the workload was last known to be in use or not ready. While it sleeps, this is instead the time
+    # at which it was scaled to zero.
     idle_since_ns: int
     # How many consecutive surveys have found it idle. Its endpoints are withdrawn while this is above 0.
     idle_surveys: int = 0
@@ -79,26 +79,26 @@ class SleepState:
 class SleepObserved:
     """The inputs of a plan: the observed state of one workload."""
 
-    # The idle time after which it should sleep, from its annotation. 0 if it should no longer sleep.
+    # The idle time after which it should sleep, from its annotation. 0 turns scale to zero off for it.
     idle_ns: int
     is_asleep: bool = False
     # Whether a Service with a cluster IP selects its pod template.
     is_reachable: bool = True
     # The Services that select some of its pods but not its template, and so could not wake it.
     partial_services: Sequence[str] = ()
-    # The admission webhooks that run in its own pods and match the writes that scale it up. With no pod to
-    # answer them, it could not wake.
+    # The admission webhooks that this workload's pods serve, and that the API server would call when the
+    # workload is scaled up. While it sleeps nothing would answer those calls, so it could not wake.
     webhooks: Sequence[str] = ()
     # The ready nodes whose agent (Orchestra's kubelet and kube-proxy) is of a version that cannot hold
     # connections.
     old_nodes: Sequence[str] = ()
     # Whether all its replicas are ready, and no rollout is in progress.
     is_settled: bool = True
-    # Whether a node holds a connection for it, or a master is proxying a request to it.
+    # Whether a node holds a connection for it, or the API server is proxying a request to it.
     is_used: bool = False
     # Whether it has pods that are not being deleted.
     has_pods: bool = True
-    # False once the EndpointSlices show that its endpoints are withdrawn.
+    # Whether the EndpointSlices still list its pods as ready. They lag behind the decision to withdraw them.
     is_listed: bool = True
     # The result of a survey, if one has arrived since the last plan.
     survey_result: SurveyResult | None = None
@@ -156,6 +156,7 @@ def is_wake_intercepted(hook: WebhookLike, kind: Kind, namespace_labels: Mapping
     """Whether a mutating or validating webhook may see a write by which a workload of this kind wakes."""
     updated: tuple[Kind, ...] = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
     written: list[tuple[Kind, str]] = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]
+    # In protobuf, a webhook's rule has its apiGroups and resources in the nested message `rule`.
     return selector_from(hook.namespaceSelector).matches(namespace_labels) and any(
         {"*", operation} & set(each.operations)
         and {"*", written_kind.group} & set(each.rule.apiGroups)

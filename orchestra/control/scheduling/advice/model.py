@@ -26,6 +26,10 @@ from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, networking, policy
 
+# A quota stops counting a terminating pod once its grace period is over. The simulation passes this as the
+# current time, so that no grace period is over and all terminating pods count.
+_BEFORE_ALL_DELETIONS_NS = 0
+
 
 class SimulatedStorage(Protocol):
     """The claims and volumes of the simulated cluster. `orchestra.control.why` implements it.
@@ -51,7 +55,7 @@ class SimulatedStorage(Protocol):
     def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
         """Returns the node that has the data of each claim of a pod, for the claims that can be moved.
 
-        Only the volumes that Orchestra has provisioned can be moved to another node.
+        Unlike Kubernetes, Orchestra can move a volume to another node, if it has provisioned that volume.
         """
         ...
 
@@ -71,8 +75,7 @@ class ClusterSnapshot:
     budgets: Sequence[policy.PodDisruptionBudget] = ()
     quotas: Sequence[core.ResourceQuota] = ()
     limit_ranges: Sequence[core.LimitRange] = ()
-    # None if the pods that `orchestra why` was asked about have no claims, or if the user may not list the
-    # claims or another kind that volume scheduling needs.
+    # None if the pods in question have no claims. Also None if the user may not list the storage objects.
     storage: SimulatedStorage | None = None
     # The resources that the user may not list, such as "nodes". If there are any, the snapshot is incomplete.
     hidden: list[str] = field(default_factory=list)
@@ -92,14 +95,14 @@ class SimulatedCluster:
         self.budgets: defaultdict[str, list[policy.PodDisruptionBudget]] = defaultdict(list)
         for budget in snapshot.budgets:
             self.budgets[budget.metadata.namespace].append(budget)
-        # Finds the NetworkPolicies that select a pod. If any does, the pod's shape records that, so that the
-        # scheduler keeps the pod off nodes that cannot enforce NetworkPolicies.
+        # Unlike Kubernetes' scheduler, ours keeps a pod that a NetworkPolicy selects off the nodes that
+        # cannot enforce NetworkPolicies. This finds the policies that select a pod.
         self._selections = PolicySelections(snapshot.policies)
         # The simulated `status.used` of each of the snapshot's quotas, in the same order.
         self._quota_usage = [amounts.parse_amounts(quota.status.used) for quota in snapshot.quotas]
         self._undo = ExitStack()
-        # No pod on a node has a lower priority than this, so a pending pod at or below it cannot preempt any.
-        # `_put` lowers it as pods are placed.
+        # A lower bound on the priorities of the pods on nodes. A pending pod can preempt only if its own
+        # priority is higher. `_put` lowers the bound when it places a pod, and nothing raises it again.
         self.lowest_priority = USER_PRIORITY_MAX
         for namespace in snapshot.namespaces:
             self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
@@ -136,12 +139,12 @@ class SimulatedCluster:
 
     def shape(self, pod: core.Pod) -> tuple[PodShape, str]:
         """Returns the shape of a pending pod, and why its claims allow no node at all (or "")."""
-        shape = shape_of(pod, self._selections.first_of(pod))
+        selecting_policy_name = self._selections.first_of(pod)
+        shape = shape_of(pod, selecting_policy_name)
         if self.snapshot.storage is None or not claim_names(pod):
             return shape, ""
-        obstacle, nodes = self.snapshot.storage.needs(self.view, pod)
-        # The scheduler's filters allow only the nodes that satisfy each constraint in `volume_nodes`.
-        return replace(shape, volume_nodes=tuple(nodes)), obstacle
+        obstacle, node_constraints = self.snapshot.storage.needs(self.view, pod)
+        return replace(shape, volume_nodes=tuple(node_constraints)), obstacle
 
     def admission_refusal(self, pod: core.Pod) -> str:
         """Returns why a LimitRange or a quota refuses a new or changed pod, or ""."""
@@ -153,7 +156,7 @@ class SimulatedCluster:
         found = limit_ranges.violations(pod, ranges) if ranges else []
         for quota, used in zip(self.snapshot.quotas, self._quota_usage, strict=True):
             if quota.metadata.namespace == namespace:
-                more = quotas.usage_increase(quota, pod, old, now_ns=0)
+                more = quotas.usage_increase(quota, pod, old, now_ns=_BEFORE_ALL_DELETIONS_NS)
                 found.append(quotas.why_exceeded(quota, defaultdict(lambda: ZERO, used), more))
         return next(filter(None, found), "")
 
@@ -169,6 +172,7 @@ class SimulatedCluster:
         self._put(uid, pod, node)
 
     def _put(self, uid: str, pod: core.Pod | None, node: str) -> None:
+        """Takes a pod off its previous node, and then places it on `node`, or forgets it if `pod` is None."""
         self.view.release(uid)
         if pod is None:
             self.pods.pop(uid, None)
@@ -207,8 +211,7 @@ def _quota_usage_after(
     """Returns the usage of a quota with a pod added (sign 1) or removed (sign -1)."""
     if pod is None or pod.metadata.namespace != quota.metadata.namespace:
         return used
-    # A quota stops counting a terminating pod after its grace period. `now_ns=0` makes it count all of them.
-    pod_usage = quotas.usage_increase(quota, pod, old=None, now_ns=0)
+    pod_usage = quotas.usage_increase(quota, pod, old=None, now_ns=_BEFORE_ALL_DELETIONS_NS)
     return used | {
         name: used.get(name, ZERO) + (amount if sign > 0 else -amount) for name, amount in pod_usage.items()
     }

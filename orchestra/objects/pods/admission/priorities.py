@@ -47,10 +47,10 @@ def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> str
 
     `priority_class` is the class that the pod names, or else the default class; None if there is none.
 
-    Returns "" normally. A pod that has no class may set a preemption policy other than the default, which
-    Kubernetes rejects. This function leaves that policy in place, and returns Kubernetes' error message. The
-    caller then rejects the pod if it comes through the REST API. To stay compatible with Orchestra 0.4.0, it
-    admits a pod from Orchestra's own gRPC API (with the message as a warning) or from a controller.
+    Returns "", or an error message if the pod has no class and its preemptionPolicy is not the default. The
+    pod then keeps its policy, and the caller decides whether to reject it. Through the REST API it is
+    rejected, as in Kubernetes. From Orchestra's own gRPC API and from controllers it is admitted, so that
+    pods which the earlier release 0.4.0 accepted keep working.
 
     Raises: Forbidden if the named class does not exist, or the pod's own values contradict its class.
     """

@@ -3,9 +3,11 @@
 `filters/gate.py` asks it for each call. Authentication and the admission plugins also use its caches, to look
 up objects such as ServiceAccounts and Namespaces.
 
-`Attributes` describes a request by its verb, API group, resource, namespace and name. A "subject key" has the
-form NAMESPACE/KIND/NAME, and stands for a user or a group in the index of bindings. NAMESPACE is that of the
-binding, and is empty for a ClusterRoleBinding. KIND is User (also for a ServiceAccount) or Group.
+`Attributes` describes a request by its verb, API group, resource, namespace and name.
+
+Bindings are indexed by "subject keys" of the form NAMESPACE/KIND/NAME, one for each of their subjects. For
+example, "dev/User/ann" finds the RoleBindings in the namespace dev that name the user ann. NAMESPACE is empty
+for a ClusterRoleBinding. KIND is User (also for a ServiceAccount) or Group.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -40,10 +42,10 @@ _ROLES_BYTES_MAX: Final = 512 << 10
 
 
 class CachingAuthorizer:
-    """The authorizer of a master.
+    """The authorizer of a master (a control plane server).
 
-    Each cache starts when a decision first needs it, so a cluster that only superusers call has none. A new
-    or stale cache may lack a permission: call `catch_up` and ask again before rejecting a caller.
+    Each cache starts when it is first needed. A decision for a superuser (a member of system:masters) needs
+    none. A new or stale cache may lack a permission: call `catch_up` and ask again before rejecting a caller.
     """
 
     def __init__(self, objects: ObjectStore) -> None:
@@ -52,9 +54,10 @@ class CachingAuthorizer:
         self.kinds = objects.kinds
         self.informers = Informers(objects)
         self._caches: dict[Kind, Informer[Any]] = {}
+        # The coroutine function that keeps the caches up to date, until it is cancelled.
         self.run = self.informers.run
-        # Called when a user may have lost a permission: a cached object was deleted, or an RBAC object
-        # changed.
+        # Called when a cached object is deleted or an RBAC object changes, since a user may then have lost a
+        # permission. `filters/gate.py` sets it, to check the callers of open streams again.
         self.on_permission_loss: Callable[[], None] = lambda: None
 
     def cache(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
@@ -88,7 +91,8 @@ class CachingAuthorizer:
         """Whether the user may make the request, according to the caches as they are now."""
         return (
             user.is_superuser
-            # Fixed rules apply to a node's agent, and to a caller with a token for joining the cluster.
+            # Node agents (Orchestra's kubelets), and callers with a token for joining the cluster, have
+            # hard-coded permissions that need no RBAC binding.
             or allows_node_or_join_token(user, attributes, self._is_bound)
             # A request with a `path` is for a non-resource URL, to which only cluster-wide rules apply.
             or allows(self.rules_of(user, "" if attributes.path else attributes.namespace), attributes)
@@ -167,7 +171,11 @@ class CachingAuthorizer:
         return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
 
     def _is_bound(self, node: str, attributes: Attributes) -> bool:
-        """Whether an object is bound to a node, or is used by one of its pods other than a mirror pod."""
+        """Whether the object that a request names belongs to a node, for the Node authorizer.
+
+        A pod, for example, does if its spec.nodeName is that node. A Secret does if one of the node's pods,
+        other than a mirror pod, refers to it.
+        """
         from orchestra.security.access.authz.node_restriction import is_bound
 
         return is_bound(self.cache, node, attributes)

@@ -1,15 +1,16 @@
-"""Computes the result of a patch or of a client-side apply, on the JSON form of an object. It does no I/O.
+"""Computes the result of a patch or of an apply, on the JSON form of an object. It does no I/O.
 
 `writer.py` calls it for JSON patches, merge patches and strategic merge patches. `applying.py` calls it for
-the three-way merge with the last-applied annotation.
+an apply: the three-way merge of client-side `kubectl apply`, which Orchestra's own gRPC API offers as a verb.
 
-A request may use another API version of a kind than the one that is stored. A `Resource` describes the
-request's version, and its `from_stored` and `to_stored` convert objects. Its `stored` is the stored Kind.
-`write_options.view` and each `form` here are such a Resource, or None if the request uses the stored version.
+A `Resource` is a kind in one API version, such as autoscaling/v1 of HorizontalPodAutoscaler. Its methods
+`from_stored` and `to_stored` convert objects from and to the version in the store, and its attribute `stored`
+is the Kind in the store. `write_options.view` is the Resource that the request addresses, or None if that is
+simply the stored version. Variables named `form` hold the same value.
 
-`write_options.strict` asks for exactly Kubernetes' behaviour and error messages. It is true for all REST
-writes, and for writes of custom resources through Orchestra's own gRPC API. It is unrelated to the value
-"Strict" of `write_options.unknown_fields`, which is Kubernetes' fieldValidation.
+`write_options.strict` asks for exactly Kubernetes' behaviour and error messages. All REST writes are strict.
+So are gRPC writes of custom resources, while those of built-in kinds are more tolerant by default. It is
+unrelated to the value "Strict" of `write_options.unknown_fields`, which is Kubernetes' fieldValidation.
 
 `to_json` converts a protobuf message to its JSON form, and `to_manifest` also adds apiVersion and kind. With
 `fill_required=False`, they leave out required fields that are unset. `large_json` is like the module `json`,
@@ -68,33 +69,34 @@ LAST_APPLIED_LENGTH_MAX = 64 * 1024
 LONG_STRING_LENGTH = 253
 PATCH_TYPES = ("merge", "json", "strategic")
 # A response reports at most this many unknown and duplicate fields of a patch.
-REMARKS_MAX = 100
+FIELD_MESSAGES_MAX = 100
 _SCALE_TYPE = ("autoscaling/v1", "Scale")
 
 
 def parse_patch(patch: bytes) -> Any:
     """Parses a patch as JSON. Raises: BadRequest."""
-    return read_patch(patch, "")[0]
+    body, _messages = read_patch(patch, patch_type="")
+    return body
 
 
 def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
-    """Parses a patch. Also returns a message for each duplicate field.
+    """Parses a patch of any type. Also returns a message for each duplicate field.
 
     In a JSON patch, each unknown field of an operation gets a message too. Raises: BadRequest.
     """
-    paths: list[Path] = []
-    body = load_patch(patch, paths)
+    duplicate_paths: list[Path] = []
+    body = load_patch(patch, repeated=duplicate_paths)
     try:
         if b"\\u" in patch:
             # A lone surrogate has no UTF-8 form: it can neither be stored nor sent in an error.
             large_json.encoder(ensure_ascii=False)(body).encode()
     except UnicodeEncodeError as error:
         raise BadRequest("the patch is not JSON: it has half of a surrogate pair in a string") from error
-    remarks = [f'duplicate field "{render_path(each)}"' for each in paths]
+    messages = [f'duplicate field "{render_path(each)}"' for each in duplicate_paths]
     if patch_type != "json":
-        return body, remarks
-    remarks += [f'unknown field "{each}"' for each in unknown_operation_fields(body)[:REMARKS_MAX]]
-    return body, [f"json patch {each}" for each in remarks]
+        return body, messages
+    messages += [f'unknown field "{each}"' for each in unknown_operation_fields(body)[:FIELD_MESSAGES_MAX]]
+    return body, [f"json patch {each}" for each in messages]
 
 
 def patched(
@@ -154,6 +156,7 @@ def patched_scale(
     )
     if write_options.strict:
         check_same_name(scale.metadata, old.metadata)
+    # `current_replicas` would be a precondition on the old number of replicas. A patch has none.
     return with_scale(old, scale, current_replicas=None, version=write_options.view)
 
 
@@ -168,7 +171,7 @@ def _apply_patch(
     """Applies a patch to `old`, whose apiVersion and kind are `type_`."""
     shown = {"apiVersion": type_[0], "kind": type_[1], **_json_to_patch(old, patch_type, write_options)}
     if patch_type == "json":
-        # A JSON patch addresses the object as `get` prints it, and may address an empty spec or status.
+        # An operation such as adding /spec/replicas needs its parent to exist, even if that is empty.
         for part in ("spec", "status"):
             if part in old.DESCRIPTOR.fields_by_name:
                 shown.setdefault(part, {})
@@ -188,16 +191,16 @@ def _apply_patch(
         _check_type(old, stated, type_, patch_type, write_options)
     elif write_options.strict and patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
-    # Here, `strict` reports unknown fields, and `null_items` reads a null in a list as the zero value.
-    decoded = decode(
-        type(old), body, strict=write_options.unknown_fields != "Ignore", null_items=write_options.strict
-    )
+    reports_unknown_fields = write_options.unknown_fields != "Ignore"
+    # With `null_items`, a null in a list is read as the zero value of the list's items.
+    decoded = decode(type(old), body, strict=reports_unknown_fields, null_items=write_options.strict)
     problems = [*decoded.problems]
     if patch_type == "strategic" and not write_options.strict:
-        # Patch directives such as `$patch` may remain in the merged object. Do not report them as fields.
+        # Keys such as `$patch` are instructions for the merge, which may leave them in its result. They are
+        # not reported as unknown fields.
         problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
-        # Prunes the custom object by its schema and sets its defaults.
+        # Prunes and defaults the custom object by its schema, and returns its unknown and malformed fields.
         problems += cast("Any", write_options.view).normalize(decoded.message)
     if problems or parse_problems:
         _report_problems(problems, parse_problems, type_[1], old.metadata.name, write_options)
@@ -240,10 +243,10 @@ def _check_type(
         raise invalid(type_[1], name, [Violation("patch", why)]) if write_options.strict else BadRequest(why)
     if write_options.strict and is_custom and not all(stated):
         raise invalid(type_[1], name, [Violation("patch", why)])
-    # A strict patch must not remove apiVersion, except from the Scale of a custom object. A custom object
-    # that has lost its own apiVersion was refused just above.
-    is_scale_of_custom_object = write_options.view is not None and not write_options.view.stored.is_built_in
-    if write_options.strict and not stated[0] and not is_scale_of_custom_object:
+    # A strict patch must not remove apiVersion. The Scale subresource of a custom resource is exempt. Here
+    # `old` is then a Scale, so `is_custom` is false although the request addresses a custom resource.
+    addresses_custom_resource = write_options.view is not None and not write_options.view.stored.is_built_in
+    if write_options.strict and not stated[0] and not addresses_custom_resource:
         raise BadRequest(why)
 
 
@@ -253,8 +256,8 @@ def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions)
     It has managedFields only for a JSON patch, which can read them.
     """
     if patch_type == "json":
-        # The store keeps managedFields compressed, so they are expanded first. `served_json` has exactly the
-        # fields that kube-apiserver would write.
+        # The store keeps managedFields compressed, so they are expanded first. Unlike `to_json`,
+        # `served_json` writes empty fields just where kube-apiserver does, such as `resources: {}`.
         return (served_json if write_options.strict else to_json)(with_expanded_fields(old))
     shown = to_json(old, fill_required=False)
     shown.get("metadata", {}).pop("managedFields", None)
@@ -276,7 +279,7 @@ def _report_problems(
         each for each in problems if each.reason != UNKNOWN or (refuses_unknown and not write_options.strict)
     ]:
         raise invalid(kind, name, [each.violation() for each in wrong])
-    messages = [*parse_problems, *(f'unknown field "{each.field}"' for each in unknown)][:REMARKS_MAX]
+    messages = [*parse_problems, *(f'unknown field "{each.field}"' for each in unknown)][:FIELD_MESSAGES_MAX]
     if refuses_unknown and write_options.strict:
         message = f"Invalid value: strict decoding error: {', '.join(messages)}"
         raise invalid(kind, name, [Violation("patch", message)])
@@ -299,7 +302,7 @@ def _without_type(manifest: Mapping[str, Any]) -> dict[str, Any]:
 def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, Any]:
     """Returns the object as a manifest for apply, with its last-applied annotation added."""
     if isinstance(obj, core.Secret) and obj.stringData:
-        # Recorded as data, so that a key left out of a later apply is removed.
+        # Moves stringData into data, so that a key which a later apply leaves out is removed from data.
         obj = copy_of(obj)
         fold_string_data(obj)
     manifest = to_manifest(obj, fill_required=False)
@@ -364,8 +367,8 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
     """Returns the object that the first apply creates: a copy of `obj` with the last-applied annotation."""
     new = copy_of(obj)
     if schema_of(type(obj)).is_custom:
-        # Merging into {} drops the fields that are null, which later applies drop too. `content` is the
-        # encoded JSON of all fields except apiVersion, kind and metadata.
+        # `content` is the encoded JSON of all fields except apiVersion, kind and metadata. Merging it into {}
+        # drops the null fields, because in an applied manifest null means to remove a field.
         cast("custom.CustomObject", new).content = encoded_content(merge_patch({}, content_of(obj)))
     new.metadata.annotations[LAST_APPLIED] = manifest["metadata"]["annotations"][LAST_APPLIED]
     return new
@@ -397,7 +400,7 @@ def three_way_merged(
     body = strategic_merge(kind.message, present, patch) if kind.is_built_in else merge_patch(present, patch)
     new: ObjectT = _decode_manifest(kind, current.metadata.name, body)
     if form is not None:
-        # Sets the apiVersion and kind of a custom object.
+        # A custom object has to get back the apiVersion and kind that `_decode_manifest` has left out.
         form.adopt(new)
     _forget_copied_requests(new, current, manifest)
     return new
@@ -406,8 +409,8 @@ def three_way_merged(
 def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mapping[str, Any]) -> None:
     """Removes resource requests that were only defaulted from limits, if those limits now change.
 
-    Earlier versions of Orchestra stored such requests in pod templates, where they would prevent lowering
-    the limit. Requests that the manifest states are kept.
+    Earlier releases of Orchestra copied a pod template's limits into its missing requests. Such a request
+    would exceed a lowered limit, and so make the object invalid. Requests that the manifest states are kept.
     """
     template = template_of(new)
     old = template_of(current)

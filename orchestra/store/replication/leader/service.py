@@ -2,13 +2,14 @@
 
 A member is one replica of Orchestra's key-value store, and a lease gives keys a time to live, as in etcd.
 
-The requests come from the `LeaderClient` of another member or of this one. A request is a `pb.Ask`, whose
-oneof "question" holds the operation. Between members it travels as the field `question` of a `LeaderRequest`,
-with the sender's id in `frm`.
+The requests come from the `LeaderClient` of another member or of this one. A request is the protobuf message
+`pb.Ask`, and its result a `pb.Answer`. Between members they are wrapped: a `LeaderRequest` has the `pb.Ask`
+in `question` and the sender's member id in `frm`, and a `LeaderResponse` has the `pb.Answer`.
 
-`Reconfiguration` changes the members and transfers the leadership. `Housekeeping` exists only while this
-member leads. It has the "lessor", which tracks the deadlines of leases, as in etcd. A "read barrier" waits
-until a majority has confirmed the leadership, and this member has applied all committed writes.
+`Reconfiguration` changes the members and transfers the leadership. `Housekeeping` is the leader's background
+work, such as expiring leases, and is created for each term in which this member leads. Its `lessor` tracks
+the deadlines of leases, as in etcd. A "read barrier" waits until a majority has confirmed the leadership, and
+this member has applied all committed writes.
 """
 
 import asyncio
@@ -86,7 +87,7 @@ class LeaderService:
             # The write never reached the Raft log, so the client can safely send the request again.
             answer = pb.Answer(refusal=NotLeader.__name__, message=str(error))
         except StoreUnavailable as error:
-            # NoSpace means that the disk is full. It is the only subclass that the client is told about.
+            # NoSpace (the disk is full) keeps its name. All other subclasses are reported as the base class.
             kind = NoSpace if isinstance(error, NoSpace) else StoreUnavailable
             answer = pb.Answer(refusal=kind.__name__, message=str(error))
         except OrchestraError as error:
@@ -97,7 +98,7 @@ class LeaderService:
     async def _execute(self, request: pb.Ask) -> pb.Answer:
         """Executes a request. Raises: NotLeader, LeaseNotFound, MembershipRefused, StoreUnavailable."""
         housekeeping = self._require_housekeeping()
-        # The fields `keep_alive` and `remaining` are lease ids.
+        # `keep_alive` and `remaining` hold a lease id, and the `number` in their answers is in seconds.
         match request.WhichOneof("question"):
             case "keep_alive":
                 return pb.Answer(number=await self.keep_alive(request.keep_alive))
@@ -130,15 +131,15 @@ class LeaderService:
         Raises: NotLeader, LeaseNotFound, StoreUnavailable.
         """
         housekeeping = self._require_housekeeping()
-        # A renewal normally needs a read barrier, because a new leader that has not seen the renewal would
-        # expire the lease too early. But every new leader adds 50 ms (CONFIRMATION_VALID_NS) to all leases.
-        # So once a renewal has passed a barrier, others need none until 50 ms after that renewal started.
-        # `confirmation.asked_at` is that start, and `covers(now)` says whether `now` is within the 50 ms.
+        # A deposed leader must not renew a lease that its successor lets expire, so a renewal normally waits
+        # for a read barrier. It skips that if an earlier renewal, which started less than 50 ms ago, has
+        # passed a barrier: `confirmation.covers` checks this. The shortcut is safe because a successor
+        # restarts each lease's timer with the time to live plus 50 ms.
         confirmation = housekeeping.confirmation
-        now = confirmation.now()
+        started_at = confirmation.now()
         # All committed entries also have to be applied, because one of them might revoke the lease.
         if (
-            confirmation.covers(now)
+            confirmation.covers(started_at)
             and self._core.applied == self._core.commit
             and housekeeping.lessor.has_lease(lease)
         ):
@@ -149,14 +150,14 @@ class LeaderService:
         await self._read_barrier()
         if self._housekeeping() is not housekeeping:
             raise NotLeader(self._core.leader)
-        # A majority has confirmed the leadership after `now`, which the next renewals can rely on.
-        confirmation.asked_at = now
+        # This renewal has passed a barrier, so `covers` is true until 50 ms after its start.
+        confirmation.asked_at = started_at
         return seconds
 
     async def _wait_for_grant(self, housekeeping: Housekeeping, lease: int) -> None:
-        """Catches up with the log if the lease is unknown.
+        """Applies all committed writes if the lease is unknown, since one of them may create the lease.
 
-        A follower may have applied the lease's grant, and answered its client, before this leader applied it.
+        A follower can apply that write before the leader does, and give the lease's id to its client.
         """
         if not housekeeping.lessor.has_lease(lease):
             await self._read_barrier()

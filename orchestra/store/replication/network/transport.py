@@ -1,4 +1,4 @@
-"""The interface for sending messages between the members of the store's Raft group.
+"""The interface for sending messages between the Raft members, the replicas of Orchestra's key-value store.
 
 Delivery is unreliable, and sending never blocks. `grpc_transport.py` implements `PeerTransport`. A member
 uses it through `MemberLinks`, which keeps a link (a connection) to each member of Raft's current
@@ -28,8 +28,8 @@ class PeerTransport(Protocol):
     def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
         """Starts delivering events to the callbacks, which must not block.
 
-        `receive` is called with incoming messages. `lost` is called when the link to or from a peer closes,
-        perhaps because the peer's process has ended. `restored` is called when the link to a peer opens.
+        `receive` is called with incoming messages. `lost` is called when an outgoing or incoming link closes,
+        perhaps because the peer's process has ended. `restored` is called when an outgoing link opens.
         """
         ...
 
@@ -82,7 +82,7 @@ class MemberLinks:
 
     @property
     def has_removed_peers(self) -> bool:
-        """Whether a removed member is still connected, so that `tick` has to be called."""
+        """Whether a removed member is still connected, and waits for a call of `tick` to disconnect it."""
         return bool(self._removed_peers)
 
     def send(self, messages: Sequence[PeerMessage]) -> None:

@@ -1,13 +1,13 @@
 """Mounts an image's layers as a container's root file system, between fork and exec.
 
-The spawner, which is the node's container runtime, calls these functions from `rootfs.py`. They run before
-the container's root is changed, so they must not follow a symlink in an image: it could point to host files.
+The spawner, the process that starts a node's containers, calls these functions from `rootfs.py`. They run
+while `/` is still the host's root, so they must not follow an image's symlinks, which could lead to any of
+the host's files.
 
 `upper` is the directory for the container's writable layer, in which `make_upper` creates the directories
 that overlayfs needs. `node` has what the spawner has prepared once for all containers: `image_options` are
-the mount options for an overlay of an image, or "" if overlayfs cannot be used, and `mount_points_layer`
-supplies the mount points that an image may lack. The mount sources "orchestra" and "overlay" are only labels
-for /proc/mounts.
+the mount options for an overlay of an image, or "" if overlayfs cannot be used, `mount_points_layer` supplies
+the mount points that an image may lack, and `directory` is the spawner's scratch tmpfs.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID
 # Instead of an image's program, a container can run one that is installed on the host, with the host's files
 # as its root. It can have an image too, of which only this directory is mounted.
 _APP = "/app"
+# A tmpfs has no source device. This name appears in the device's column in /proc/mounts.
+_TMPFS_SOURCE = "orchestra"
 
 
 def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
@@ -46,26 +48,31 @@ def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
         _mount_without_overlay(root, layers)
         return
     make_upper(upper)
-    mount_overlay(root, [*_top_first(layers), node.mount_points_layer], upper, node.image_options, "overlay")
+    lower = [*_top_first(layers), node.mount_points_layer]
+    # `name` is the source that /proc/mounts shows.
+    mount_overlay(root, lower, upper, node.image_options, name="overlay")
     for path in KERNEL_DIRECTORIES:
         _make_directory(root + path)
 
 
 def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
-    """Mounts an almost empty root, to which the caller adds the host paths that the container may see.
+    """Mounts an almost empty root, for a container that runs a host program but may see only some host paths.
 
-    `pod_layer` is a directory with the pod's files such as /etc/hosts. Raises: OSError.
+    The caller adds those paths. `pod_layer` is a directory with the pod's files such as /etc/hosts.
+    Raises: OSError.
     """
     root = node.mount_point
     if node.image_options:
         make_upper(upper)
-        # `image_layer` is not from an image. It has only the directories /proc, /sys and /dev.
+        # `image_layer` stands in for an image. It has only the directories /proc, /sys and /dev.
         mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
         _mount_without_overlay(root, ())
-    # The /dev of `image_layer` has device files only if the spawner had the privileges to create them, which
-    # `has_node_layer` tells. Without that layer or those files, the host's devices are bind-mounted.
-    if not node.image_options or not node.has_node_layer:
+    # `has_node_layer` is true if the spawner has the privileges to create device files. It has then created
+    # them in the /dev of `image_layer`.
+    has_device_files = bool(node.image_options) and node.has_node_layer
+    if not has_device_files:
+        # Bind-mounts devices of the host instead.
         mount_dev(root)
 
 
@@ -84,13 +91,13 @@ def _mount_without_overlay(root: str, layers: Sequence[str]) -> None:
         # This mounts a tmpfs at `root`, and makes each entry of the layer appear in it read-only.
         volume_mounts.mirror_read_only(layers[0], root)
     else:
-        syscalls.mount("orchestra", root, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
+        syscalls.mount(_TMPFS_SOURCE, root, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
     for path in KERNEL_DIRECTORIES:
         _make_directory(root + path)
     # Each container has its own /tmp and /run.
     for path, mode in PRIVATE_DIRECTORIES:
         _make_directory(root + path)
-        syscalls.mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
+        syscalls.mount(_TMPFS_SOURCE, root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
         if layers and not os.path.islink(layers[0] + path) and os.path.isdir(layers[0] + path):
             _copy(layers[0] + path, root + path)
 
@@ -134,9 +141,10 @@ def _copy_data(source: int, target: int) -> None:
 
 
 def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> MountSpec:
-    """Returns an image's /app as a volume, for a container whose root is the host's files.
+    """Describes the mount of an image's /app, for a container whose root is the host's files.
 
-    The result's `volume` is the directory that symlinks in its `source` must not leave. Raises: OSError.
+    The code that mounts a `MountSpec` does not let `source` lead out of the directory `volume`. That is the
+    image's root here, in case /app is a symlink. Raises: OSError.
     """
     if not node.image_options:
         return MountSpec(source=layers[0] + _APP, target=_APP, read_only=True, volume=layers[0])

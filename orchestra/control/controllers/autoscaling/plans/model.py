@@ -1,7 +1,7 @@
 """The inputs of a HorizontalPodAutoscaler's decision, which the controller gathers and `decision.plan` reads.
 
-The nodes' agents measure CPU and memory. Custom and external metrics come from *adapters*, which are
-aggregated API servers such as prometheus-adapter. Times are monotonic, except for `wall_ns`.
+The node agents (Orchestra's kubelets) measure CPU and memory. Custom and external metrics come from
+*adapters*, aggregated API servers such as prometheus-adapter. Times are monotonic, except for `wall_ns`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,7 +28,7 @@ class MetricReading(NamedTuple):
 
     # When the request was sent.
     asked_ns: int
-    # For each item: (name of the described object, value in thousandths).
+    # For each item: (name of the measured object, such as a pod, and the metric's value in thousandths).
     items: Sequence[tuple[str, int]] = ()
     # Why there are no items, if the request has failed.
     error: str = ""
@@ -53,7 +53,8 @@ class AutoscalerObserved:
     readings: Mapping[int, MetricReading] = field(default_factory=dict)
     # The names of the other autoscalers that select some of the pods.
     overlapping_autoscalers: Sequence[str] = ()
-    # Whether the scale-to-zero feature has removed the target's replicas because its Services were unused.
+    # Whether the target is at zero replicas because its Services were idle. A separate controller, which
+    # Kubernetes lacks, scales such workloads down, and back up when a connection arrives.
     is_asleep: bool = False
 
 
