@@ -1,7 +1,8 @@
 """Detects which parts of an object (metadata, spec, status) an update has changed, from its protobuf bytes.
 
-Most updates change only the status, which most of an informer's handlers and indexes ignore. The object cache
-calls `changed_parts` once for each update, which is cheaper than if each handler compared decoded messages.
+Most updates change only the status, which most of an informer's handlers and indexes ignore. The informer's
+cache (`cache.py`) calls `changed_parts` once for each update, which is cheaper than if each handler compared
+decoded messages.
 """
 
 from typing import Final
@@ -37,13 +38,14 @@ def _split(stored: bytes) -> tuple[bytes, bytes, bytes] | None:
         return None
     spec_size, spec_start = read_varint(stored, metadata_end + 1)
     spec_end = spec_start + spec_size
-    # Another program may have stored the fields in another order, or one of them twice.
+    # Protobuf allows fields in any order, and even repeated, so check that only one status field follows.
     if spec_end < len(stored):
         status_size, status_start = read_varint(stored, spec_end + 1)
         if status_start + status_size != len(stored) or stored[spec_end : spec_end + 1] != _STATUS_TAG_BYTE:
             return None
-    # `without_pack` cuts off metadata.managedFields, which are stored compressed at the end of the metadata.
-    return without_pack(stored[metadata_start:metadata_end]), stored[spec_start:spec_end], stored[spec_end:]
+    # Orchestra stores metadata.managedFields as a compressed "pack" at the end of the metadata.
+    metadata = without_pack(stored[metadata_start:metadata_end])
+    return metadata, stored[spec_start:spec_end], stored[spec_end:]
 
 
 def changed_parts(old: bytes, new: bytes) -> int:

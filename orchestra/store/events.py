@@ -1,4 +1,4 @@
-"""Records Kubernetes Events for the master's components, like client-go's event recorder.
+"""Records Kubernetes Events for the control plane's components, like client-go's event recorder.
 
 `record` never blocks or raises; a background task writes Events in batches. An event that repeats within
 WINDOW_SECONDS increments the count of the Event that exists. Source: client-go's
@@ -6,6 +6,7 @@ tools/record/events_cache.go.
 """
 
 import asyncio
+import random
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from itertools import islice
@@ -31,7 +32,7 @@ EventType = Literal["Normal", "Warning"]
 WINDOW_SECONDS = 600
 # The most Events that wait to be written. Beyond that, the oldest are dropped.
 QUEUE_BOUND = 1000
-# The most entries in each of two LRU caches: the recent events, to detect repeats, and the token buckets.
+# The most entries in each of the recorder's two LRU caches, `_recent` and `_buckets`.
 REMEMBERED_MAX = 4096
 BATCH_SIZE = 100
 MESSAGE_LENGTH_MAX = 1024
@@ -39,13 +40,13 @@ MESSAGE_LENGTH_MAX = 1024
 # have separate limits, so that the restarts of a container do not hide why it fails.
 BURST = 25
 REFILL_SECONDS = 300
-# Events with these reasons (packets dropped by a NetworkPolicy) may repeat for days. Each reason has its own
-# limit for each object, so that it does not crowd out the object's other events.
+# Orchestra records an event when a NetworkPolicy drops packets, which may go on for days. Such events use a
+# separate token bucket of the object, so that they do not crowd out its other events.
 REFILL_SECONDS_BY_REASON = {POLICY_DROPPED_REASON: 10}
 # The refill interval for a group of objects that share their limits (see `EventRecorder.rate_limit_group`).
 SHARED_REFILL_SECONDS = 30
-# Every pod has several Normal events with these reasons, so they also share one cluster-wide rate limit.
-# Kubernetes needs none, because its scheduler and controllers are throttled by their API clients' QPS limits.
+# Every pod causes several Normal events with these reasons. To bound the writes when thousands of pods start,
+# these events also have one cluster-wide rate limit: ROUTINE_BURST at once, then ROUTINE_PER_SECOND.
 ROUTINE_REASONS = frozenset(
     (
         "SuccessfulCreate",
@@ -144,7 +145,7 @@ class EventRecorder:
         self._objects = objects
         self._component = component
         self._host = host
-        self._rng = objects.rng
+        self._rng: random.Random = objects.rng
         # The timestamp in the name of the newest Event. It increases strictly, even if the clock does not.
         self._last_name_ns = 0
         # Both are in least-recently-used order. The buckets' keys are built in `_record`.
@@ -159,12 +160,12 @@ class EventRecorder:
         # By the name of a field of RecorderStatus.
         self._counts: Counter[str] = Counter()
         # Returns the name of a group of objects that share their rate limits, or "" if the object has its
-        # own. The master sets it to group the pods of a workload that is scaled to zero whenever it is idle.
-        # Each scale-up creates new pods, and each of them would otherwise be allowed BURST more events.
+        # own. Orchestra can scale an idle workload to zero, and up again when a client connects. The pods of
+        # such a workload form one group, or else each scale-up's new pods would get BURST more events each.
         self.rate_limit_group: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
-        """Counts since the start."""
+        """Returns how many events have been written or lost, and how many are waiting."""
         return RecorderStatus(**self._counts, queued=len(self._queue))
 
     def for_component(self, component: str) -> "ComponentRecorder":
@@ -319,8 +320,7 @@ class EventRecorder:
             await self._wake.wait()
             self._wake.clear()
             while self._queue:
-                # Background tasks share a time budget in each event loop iteration. This waits for a later
-                # iteration if the budget is spent.
+                # Lets other tasks run first if this event loop iteration has already taken too long.
                 await yield_if_due()
                 await self._write_batch()
             self._idle.set()

@@ -4,8 +4,8 @@ The masters (control plane servers) run the registry and the store, which has et
 and blob of a repository has one record: a JSON object under the key `PREFIX + "KIND/REPOSITORY@NAME"`. The
 contents of manifests and blobs are not in the store, but in files on the masters' disks.
 
-`images/registry` writes the records. Backups read them, and so does the code that tells the nodes about the
-tags of images.
+`images/registry` writes the records. Backups read them, and so does `feeds/image_tags.py`, which sends the
+nodes the current digest of each tag.
 """
 
 import asyncio
@@ -26,8 +26,8 @@ PREFIX: Final = b"/registry/images.orchestra.dev/"
 TAGS = "tags"
 MANIFESTS = "manifests"
 BLOBS = "blobs"
-# This key is written whenever the record of a manifest or blob is removed. So a transaction can check with a
-# single comparison that all records that it has read still exist.
+# This key is written whenever the record of a manifest or blob is removed. A transaction that adds a manifest
+# thus need not check that each of its blobs still exists: it checks that this key's revision is unchanged.
 REMOVALS_KEY: Final = b"/registry/imageremovals.orchestra.dev"
 # In a backup's archive, the name of a blob or manifest is this prefix followed by its digest.
 BACKUP_ITEM_PREFIX: Final = "images/"
@@ -47,7 +47,7 @@ class ImageRecord(NamedTuple):
     size: int
     # When it was pushed, in Unix time.
     pushed: int
-    # Only manifests and tags have a media type, a subject and a total.
+    # The next three fields are not set for a blob.
     media_type: str = ""
     # The digest in the manifest's `subject` field, for OCI's referrers API.
     subject: str = ""

@@ -1,8 +1,8 @@
 """Cleans up after a node agent that was killed: stops its containers and removes its network configuration.
 
-The containers are children of the spawner, a separate process that outlives the agent, so the spawner is
-stopped too. `orchestra up` and `orchestra agent --reset` call this module, which does not import the agent
-itself.
+The agent is Orchestra's kubelet. Its containers are children of the spawner, a separate process that outlives
+the agent, so the spawner is stopped too. `orchestra agent --reset` calls this module, and so does
+`orchestra up`, which runs a cluster on this machine.
 """
 
 import asyncio
@@ -21,8 +21,8 @@ async def stop_leftovers(data_dir: Path) -> int:
 
     Returns how many processes it killed. Raises: OrchestraError.
     """
-    # To copy a volume consistently, the agent pauses its containers with the cgroup freezer, and lists their
-    # cgroups in LOCK_FILE. Resume them, in case the agent died during a copy.
+    # Orchestra can copy a PersistentVolume that is in use, and pauses its containers meanwhile with the
+    # cgroup freezer. LOCK_FILE lists the paused cgroups. Resume them, in case the agent died during a copy.
     thaw_abandoned(data_dir / LOCK_FILE)
     # Connect to the spawner if it still runs, and ask it to end all containers and then itself.
     connection = await LocalRuntime.connect(data_dir)
@@ -35,11 +35,11 @@ async def stop_leftovers(data_dir: Path) -> int:
 
 
 def remove_network(data_dir: Path) -> None:
-    """Removes a node's devices, routes and nftables rules. Blocks. Raises: OrchestraError."""
+    """Removes a node's network interfaces, routes and nftables rules. Blocks. Raises: OrchestraError."""
     files = SpawnerFiles(data_dir)
     try:
-        # The names of the devices and tables derive from the node's tag, a random number. The file `tag`
-        # stores it, and `tag_copy` stores it again with a checksum.
+        # The names of the interfaces and nftables tables derive from the "tag", a random number that the
+        # agent chose at its first start. It is stored in two files, in case one gets damaged.
         if files.tag.exists() or files.tag_copy.exists():
             devices.remove(KernelNames(files.node_tag()))
     except OSError as error:

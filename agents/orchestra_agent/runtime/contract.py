@@ -8,10 +8,11 @@ be of an older release of Orchestra. The other classes here are the arguments an
   late message about one run is never mistaken for a message about another.
 - A command is a program that is executed in a running container: a probe, a hook or `kubectl exec`.
 - A checkpoint is the agent's serialized state of one pod, from which a restarted agent continues.
-- The node's lease is the time until which the masters (the control plane servers) promise not to replace its
-  "leased" pods. Those have the annotation `orchestra.dev/at-most-one: "true"`, which is the default for a
-  StatefulSet's pods without local data. They are killed when the lease expires, so that a pod and its
-  replacement never run at the same time.
+- The node's lease is not a Lease object, but the time until which the masters (the control plane servers)
+  promise not to replace the node's "leased" pods. These are killed when the lease expires, so that a pod and
+  its replacement never run at the same time. A pod is leased if it has the annotation
+  `orchestra.dev/at-most-one: "true"`. A StatefulSet's pods get it unless their data ties them to one node.
+- Unlike in Kubernetes, a container need not have an image: it can run a program installed on the node.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
@@ -80,14 +81,13 @@ class Security:
     devices: tuple[str, ...] = ()
     # The image's USER[:GROUP], by name or number. It applies where `user` or `group` is None.
     image_user: str = ""
-    # Whether the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. The
-    # container then sees none of the node's files but those in `Root.shown`.
+    # Whether the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. A
+    # container without an image then sees only the node's programs and libraries, not its other files.
     confined: bool = False
-    # Whether the process inherits the agent's supplementary groups instead of getting its own. If the agent
-    # is in a user namespace, their gids are not mapped there, so they can be inherited but not set.
+    # Whether the process inherits the agent's supplementary groups instead of getting its own. A rootless
+    # agent needs this to pass on a group such as `video`, which setgroups(2) rejects in its user namespace.
     keeps_groups: bool = False
-    # Whether the container's root file system is an image, and not the node's files. Details such as the
-    # default seccomp filter depend on that.
+    # Whether the container's root file system is an image, and not the node's files.
     of_image: bool = False
     # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
     apparmor: str = ""
@@ -102,19 +102,21 @@ class Security:
 
 @dataclass(frozen=True, slots=True)
 class Root:
-    """A container's root file system. Orchestra can run programs of the node as well as images."""
+    """A container's root file system."""
 
     # One of:
     #   "image"     the image in `layers`
-    #   "node"      the node's files below a writable layer
+    #   "node"      an overlay of the node's files, so that the container's writes do not reach the node
     #   "live"      the node's files without an overlay: read-only, and the node's changes show at once
     #   "programs"  only the node's paths in `shown`, read-only
     base: str = "node"
-    # The directories of the image's layers, the lowest first. A container whose `base` is not "image" may
-    # have an image too. Only that image's directory /app is used, and is mounted at /app.
+    # The directories of the image's layers, the lowest first. If `base` is not "image", they are optional,
+    # and hold only an application's own files in /app. That directory is mounted at /app over the node's
+    # files.
     layers: tuple[str, ...] = ()
     # The image's VOLUMEs. Each becomes a mount that is removed with the container.
     image_volumes: tuple[str, ...] = ()
+    # With the base "programs": the paths of the node's programs and libraries, which the container may see.
     shown: tuple[str, ...] = ()
 
 
@@ -141,8 +143,8 @@ class SandboxSpec:
     sysctls: Mapping[str, str] = field(default_factory=dict)
     # Whether the pod gets an empty network namespace, which the caller then connects to the pod network.
     own_network: bool = False
-    # With `hostUsers: false`, the file in which the runtime records which of the node's uids and gids the
-    # pod's user namespace maps. Otherwise "".
+    # With `hostUsers: false`, the path of a file in which the runtime saves the range of the node's uids and
+    # gids that it has chosen for the pod. Otherwise "".
     user_ids: str = ""
 
 
@@ -159,9 +161,10 @@ class VolumeMount:
     volume: str
     # Whether later mounts of the host below `source` appear in the container too (HostToContainer).
     follows_host: bool = False
-    # The kind of volume: `node` for a hostPath, `remote` for a file system that is mounted for the pod,
-    # `disk` and `memory` for an emptyDir, `files` and `secrets` for volumes whose files the agent writes,
-    # `token` for the automatically mounted service account token, and "" for anything else.
+    # The kind of volume: "node" for a hostPath; "remote" for an NFS export or a block device; "disk" or
+    # "memory" for an emptyDir; "files" if the agent writes the files, as for a ConfigMap, or "secrets" if
+    # they include a Secret or a token; "token" for the automatically mounted service account token; otherwise
+    # "".
     kind: str = ""
     # Whether the container's own mounts below `target` appear wherever the volume is (Bidirectional).
     is_bidirectional: bool = False
@@ -336,7 +339,7 @@ class Runtime(Protocol):
 
     @property
     def stacks_layers(self) -> bool:
-        """Whether a Root may have several layers. Without overlayfs it has one, which is read-only."""
+        """Whether the node has overlayfs. If not, `Root.layers` must be one directory, which is read-only."""
         ...
 
     @property
@@ -367,8 +370,9 @@ class Runtime(Protocol):
         """Sends the main process its stop signal. Does nothing if that process has ended.
 
         The kernel drops a signal for which PID 1 has no handler, so such a container would not stop. The
-        runtime then kills it without waiting for the end of the grace period, as soon as PID 1 is its only
-        process. Commands (see the top of this file) and the programs `sleep` and `tail` do not count.
+        runtime then kills it before the end of the grace period, as soon as none of its other processes could
+        still be finishing work. It does not wait for probes, hooks and `kubectl exec`, nor for the programs
+        `sleep` and `tail`, with which scripts often keep a container alive.
         """
         ...
 
@@ -416,7 +420,10 @@ class Runtime(Protocol):
         ...
 
     async def cgroup_folders(self) -> Mapping[str, str]:
-        """Returns the directory of the parent of all pods' cgroups, by controller. v2 has one, under ""."""
+        """Returns the directory of the cgroup that contains all pods' cgroups.
+
+        With cgroup v1 there is one for each controller, by its name. With v2, the only key is "".
+        """
         ...
 
     async def process_id(self) -> int:
@@ -452,9 +459,13 @@ class Runtime(Protocol):
     ) -> bool:
         """Sets the gRPC call by which the spawner informs a master if the agent dies while containers run.
 
-        The master then waits for a new agent instead of replacing the pods. `call` is the request as bytes of
-        HTTP/2. It is held open for `hold_s` seconds, so that the master notices if the whole machine dies
-        meanwhile. `tls` has the server's name, and the files of the CA bundle, the certificate and the key.
-        Returns False if the spawner is of release 0.3.0, which cannot hold a call open.
+        The master then waits for a new agent instead of replacing the pods.
+
+        call: the request, already encoded as HTTP/2 frames, because the spawner has no gRPC library.
+        hold_s: how long the spawner keeps the call open. If it breaks earlier, the master can tell that the
+            whole machine has gone down.
+        tls: the server's name, and the files of the CA bundle, the certificate and the key.
+
+        Returns False if the spawner is of release 0.3.0, which cannot keep the call open.
         """
         ...

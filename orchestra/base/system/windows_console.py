@@ -9,14 +9,14 @@ import importlib
 from collections.abc import Iterator
 from typing import Any, Final
 
-# The flags of a console's mode, for input and for output.
-_PROCESSED_INPUT = 0x1
-_LINE_INPUT = 0x2
-_ECHO_INPUT = 0x4
-_TERMINAL_INPUT = 0x200
-_PROCESSED_OUTPUT = 0x1
-_TERMINAL_OUTPUT = 0x4
-_NO_AUTO_RETURN = 0x8
+# The flags of a console's mode, for input and for output, named as in the documentation of SetConsoleMode.
+_ENABLE_PROCESSED_INPUT = 0x1
+_ENABLE_LINE_INPUT = 0x2
+_ENABLE_ECHO_INPUT = 0x4
+_ENABLE_VIRTUAL_TERMINAL_INPUT = 0x200
+_ENABLE_PROCESSED_OUTPUT = 0x1
+_ENABLE_VIRTUAL_TERMINAL_PROCESSING = 0x4
+_DISABLE_NEWLINE_AUTO_RETURN = 0x8
 # The file descriptor of standard output.
 _STDOUT: Final = 1
 # The size of one read, in UTF-16 code units.
@@ -51,21 +51,25 @@ def _temporary_mode(descriptor: int, on: int, off: int = 0) -> Iterator[None]:
 
 def ansi_escapes_enabled() -> contextlib.AbstractContextManager[None]:
     """Makes standard output interpret ANSI escape sequences during the block."""
-    return _temporary_mode(_STDOUT, _PROCESSED_OUTPUT | _TERMINAL_OUTPUT)
+    return _temporary_mode(_STDOUT, on=_ENABLE_PROCESSED_OUTPUT | _ENABLE_VIRTUAL_TERMINAL_PROCESSING)
 
 
 @contextlib.contextmanager
 def raw_mode(descriptor: int) -> Iterator[None]:
     """Puts the console into raw mode during the block: all keys, even Ctrl-C and arrows, arrive as bytes."""
+    cooked_input = _ENABLE_PROCESSED_INPUT | _ENABLE_LINE_INPUT | _ENABLE_ECHO_INPUT
     with (
-        _temporary_mode(descriptor, _TERMINAL_INPUT, _PROCESSED_INPUT | _LINE_INPUT | _ECHO_INPUT),
-        _temporary_mode(_STDOUT, _NO_AUTO_RETURN),
+        _temporary_mode(descriptor, on=_ENABLE_VIRTUAL_TERMINAL_INPUT, off=cooked_input),
+        _temporary_mode(_STDOUT, on=_DISABLE_NEWLINE_AUTO_RETURN),
     ):
         yield
 
 
 def read(descriptor: int) -> bytes:
-    """Waits for keyboard input, and returns it in UTF-8. A line that begins with Ctrl-Z ends the input."""
+    """Waits for keyboard input, and returns it in UTF-8.
+
+    Outside raw mode, a line that begins with Ctrl-Z means end of file, and the result is then empty.
+    """
     units = ctypes.create_string_buffer(2 * _READ_UNITS)
     count = ctypes.c_uint32()
     data = b""
@@ -75,6 +79,6 @@ def read(descriptor: int) -> bytes:
         if not 0xD8 <= data[-1] <= 0xDB:
             break
     text = data.decode("utf-16-le", "replace")
-    if (mode_of(descriptor) or 0) & _LINE_INPUT:
+    if (mode_of(descriptor) or 0) & _ENABLE_LINE_INPUT:
         text = "" if text.startswith("\x1a") else text.replace("\r\n", "\n")
     return text.encode()

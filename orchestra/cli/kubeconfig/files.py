@@ -1,8 +1,9 @@
 """Adds, reads and removes a cluster's entries in a kubeconfig file, and preserves everything else in it.
 
-Orchestra marks the entries that it writes with an extension, and changes no others unless the user passes
---overwrite. `orchestra config kubeconfig` calls this module, and so does `renewal.py`, which updates the
-entries when a cluster is created or removed. A "master" is a control plane server.
+A cluster has three "entries": a cluster, a user and a context. Orchestra marks the entries that it writes
+with an item in their `extensions` list, and changes no others unless the user passes --overwrite.
+`orchestra config kubeconfig` calls this module, and so does `renewal.py`, which updates the entries when a
+cluster is created or removed. A "master" is a control plane server.
 """
 
 import contextlib
@@ -24,7 +25,7 @@ from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
-# The extension that marks an entry as written by Orchestra, which may therefore replace it.
+# The extension that marks an entry as written by Orchestra. MARK_NAME is "orchestra.dev".
 _MARK: Final = {"name": MARK_NAME, "extension": {"written-by": "orchestra config kubeconfig"}}
 # The name of the extension in which a cluster's entry keeps its Origin.
 _ORIGIN: Final = f"{MARK_NAME}/origin"
@@ -36,13 +37,14 @@ _LOCK_SECONDS: Final = 5.0
 class Origin(NamedTuple):
     """How entries were generated, so that they can be generated again when the cluster is recreated."""
 
-    # The address of the master from which new credentials can be fetched, or "". It is set only for a master
-    # on this machine that has accepted the user without a token or a certificate.
+    # The address of a master on this machine from which new credentials can be fetched, or "". That is
+    # possible because a master lets in root and its own Unix user without credentials on its own machine.
     local_master: str = ""
-    # The context in Orchestra's own configuration file from which the credentials were taken.
+    # Orchestra's command line has a configuration file of its own, which also has contexts. This is the one
+    # from which the credentials were taken, or "".
     context: str = ""
     # The flag --direct of `orchestra config kubeconfig`. With it, the kubeconfig's server is the first
-    # master, and not an address that fails over between masters.
+    # master, instead of a load balancer or proxy in front of all masters.
     direct: bool = False
     # The masters' addresses, if that command was given them with --master.
     masters: Sequence[str] = ()
@@ -56,7 +58,7 @@ class Entries(NamedTuple):
     user: Mapping[str, Any]
     # The context's namespace. With "", an existing context keeps its namespace.
     namespace: str = ""
-    # None in entries that version 0.5.0 has written.
+    # None in entries that were written by Orchestra 0.5.0, which did not record an origin.
     origin: Origin | None = None
 
 
@@ -206,7 +208,8 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
     up first.
     """
     unresolved_path = Path(os.path.expanduser(file))
-    # Symbolic links are resolved, because replacing the file would otherwise replace the link.
+    # `file_to_replace` resolves symbolic links, so that the new file replaces the link's target, not the
+    # link.
     path = file_to_replace(unresolved_path)
     remarks = []
     try:

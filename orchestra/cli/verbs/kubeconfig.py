@@ -2,8 +2,10 @@
 
 The kubeconfig gets three "entries" (a cluster, a user and a context) for the cluster that the command line is
 configured for. `cli/kubeconfig` builds and merges them. A cluster with several masters (control plane
-servers) and no common address needs a "forwarder": a local process that passes kubectl's connections to a
-ready master. A `Session` is one run of a command, with its flags (`options`), its API client and its output.
+servers) and no load balancer or virtual IP needs a "forwarder": a local process that passes kubectl's
+connections to a ready master.
+
+A `Session` is one run of a command, with its flags (`options`), its API client and its output.
 """
 
 import os
@@ -34,12 +36,12 @@ async def write_kubeconfig(session: Session) -> int:
     # This is a context of Orchestra's own configuration file, not of a kubeconfig.
     context_name, context = _context_in_use(session)
     name = options.name or (f"orchestra-{context_name}" if context_name else default_name(first_server))
-    # This is saved in the kubeconfig, so that Orchestra can renew the entries' credentials after the user has
-    # deleted and recreated the cluster.
+    # `origin` is saved in the kubeconfig. If the user later deletes and recreates the cluster, Orchestra uses
+    # it to recognize the old entries and to give them new credentials.
     origin = Origin(
-        # A master on this machine that can be asked for the new credentials, if any.
+        # The server's address, if the server runs on this machine.
         local_master=first_server if is_loopback(first_server) else "",
-        # The context from which the credentials were taken, if any.
+        # The context from which this command's token was taken, if any.
         context=context_name if context.token and context.token == credentials.token else "",
         # With --direct, the entries name only the first master. --master gives the masters' addresses.
         direct=options.direct,
@@ -58,6 +60,7 @@ async def write_kubeconfig(session: Session) -> int:
     path = options.kubeconfig or default_path(os.environ)
     # The remarks are further sentences for the user, such as how to switch back to the previous context.
     remarks = merge_into(path, entries, overwrite=options.overwrite)
+    # `built.user` is the user name under which kubectl will authenticate, or "" if the cluster needs none.
     as_user = f', as the user "{built.user}"' if built.user else ""
     for line in (f'Context "{name}" is in use in {path}{as_user}.', *built.notes, *remarks):
         session.print_line(line)

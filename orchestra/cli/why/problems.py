@@ -1,12 +1,13 @@
-"""Collects the problems of applications and sites for `orchestra doctor`.
+"""Collects the problems of the cluster's workloads and network endpoints for `orchestra doctor`.
 
 `orchestra doctor` checks this machine and the cluster, and prints *findings*: faults, each with a `remedy`
-that says what to do. An application is a top-level workload, such as a Deployment, or a standalone pod. A
-site is an Ingress, a Gateway, a Gateway API route or a Service.
+that says what to do. In its messages, an "application" is a top-level workload, such as a Deployment, or a
+standalone pod. A "site" is an Ingress, a Gateway, a Gateway API route or a Service.
 
-This module makes the same requests as the dashboard, to the leader (the master that runs the controllers):
-first for the overview (`summary`), which lists the problems, and then for the chain of causes of each problem
-(`explain`). A problem's `subject` is the object that has it. The `session` has the command's API client.
+This module asks the leader (the control plane server, or "master", that runs the controllers) first for an
+overview (`summary`), which lists the problems, and then for each problem's chain of causes (`explain`). The
+`steps` of a chain lead from one object to the next, such as from an Ingress to its Service to a crashing pod.
+A problem's `subject` is the object that has it. The `session` has the command's API client.
 """
 
 import shlex
@@ -35,7 +36,7 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         # A change of the leader must not hide the doctor's other findings.
         on_skipped(f"applications and sites ({error.message})")
         return []
-    # `hidden` names the kinds that the user may not list. Try again within the user's namespace.
+    # `hidden` has the resources that RBAC forbids the user to list. Try again within the user's namespace.
     if "pods" in summary.hidden:
         namespace = session.settings.namespace
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX)
@@ -67,13 +68,13 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
     details: list[str] = []
     if is_explained:
         try:
-            # This adds the last lines of the logs of the containers in the chain.
+            # `with_logs` adds the last log lines of the containers that the explanation points to.
             diagnosis = await with_logs(session, await session.client.explain(subject))
         except ApiError as error:
             details = [f"It cannot be explained: {error.message}"]
         else:
-            # Show the chain only if it includes a pod or a warning Event. Otherwise it would only repeat the
-            # finding's text.
+            # A step's `events` are the warning Events of its object. A chain with neither a pod nor such an
+            # Event would only repeat the finding's text, so it is not shown.
             if any(step.ref.kind == "Pod" or step.events for step in diagnosis.steps):
                 details = diagnosis_lines(diagnosis, subject.namespace, session.cluster_flags)
     text = f"{kind} {subject.namespace}/{subject.name}: {problem.text.removesuffix('.')}"

@@ -1,8 +1,8 @@
 """The controller that creates the system namespaces and PriorityClasses, and recreates them if deleted.
 
-Every Kubernetes cluster has these objects, and Helm charts rely on them. This controller handles only those
-that the API server does not need before it starts serving: the namespaces kube-node-lease and kube-public,
-and the classes system-cluster-critical and system-node-critical.
+Every Kubernetes cluster has these objects, and Helm charts rely on them. This controller handles the
+namespaces kube-node-lease and kube-public, and the classes system-cluster-critical and system-node-critical.
+The other system namespaces must exist before the API server starts serving, so they are not created here.
 """
 
 import contextlib
@@ -32,7 +32,7 @@ class SystemObjectsReconciler:
     """Creates the missing objects of `_OBJECTS`. The keys of its queue are the objects' names."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` reads and writes API objects. Its `rng` is a random number generator.
+        # `context.objects` reads and writes API objects. The queue uses its random number generator, `rng`.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._caches: dict[Kind, Informer] = {
@@ -54,6 +54,7 @@ class SystemObjectsReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates the object if it is missing."""
         wanted = _OBJECTS[key]
+        # Both kinds are cluster-scoped, so the namespace is "".
         if self._caches[kind_of(wanted)].get("", key) is None:
             with contextlib.suppress(AlreadyExists):
                 await self._objects.create(copy.deepcopy(wanted))

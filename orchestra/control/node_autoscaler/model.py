@@ -47,7 +47,7 @@ class ScalingInput:
     nodes: Sequence[core.Node]
     # All pods. It may be an iterator, since it is read only once.
     pods: Iterable[core.Pod]
-    # How long a drain or a removal may take.
+    # How long to wait for a drain to finish, and for the provider to remove a node.
     timeout_seconds: float = 600
     # By shape name: the ordered nodes that are not usable yet, and the provider's recent failures.
     records: Mapping[str, ShapeRecord] = field(default_factory=dict)
@@ -66,8 +66,8 @@ class ScalingInput:
     volumes: Sequence[storage.PersistentVolume] = ()
     namespaces: Sequence[core.Namespace] = ()
     policies: Sequence[networking.NetworkPolicy] = ()
-    # Creates the helper that works out which nodes can serve a pod's PersistentVolumeClaims. None ignores
-    # claims.
+    # Creates a `PodClaims`, which finds the nodes on which a pod can use its PersistentVolumeClaims. With
+    # None, claims are ignored.
     claims: Callable[[ClusterView], PodClaims] | None = None
 
     def record(self, shape: NodeShape) -> ShapeRecord:
@@ -87,7 +87,7 @@ class ScalingPlan:
     unplaceable: list[tuple[core.Pod, str]] = field(default_factory=list)
     # The nodes whose pods fit elsewhere.
     unneeded: set[str] = field(default_factory=set)
-    # The nodes that must be kept for another reason than their load, with that reason.
+    # The nodes that must stay even if they are idle, each with the reason, such as a local volume's data.
     kept: dict[str, str] = field(default_factory=dict)
     # By node: the stage that its removal has now reached ("draining", "removing" or "removed"), which is
     # stored in an annotation, and the reason. The stage "" cancels the removal.
@@ -97,7 +97,7 @@ class ScalingPlan:
     drained: dict[str, list[str]] = field(default_factory=dict)
     # The Node objects to delete, because the provider has removed their machines.
     delete: list[str] = field(default_factory=list)
-    # How many successive plans it takes to examine every node for removal.
+    # One plan checks only a limited number of nodes for removal. This many plans in a row check them all.
     rounds: int = 1
 
 
@@ -121,11 +121,12 @@ class ClusterModel:
         self._of_owner: dict[str, list[bytes]] = {}
         # The number of movable pods on each node.
         self.movable_count: Counter[str] = Counter()
-        # The nodes that pods are going to use: `fill` adds the nominated nodes of pending pods, and the
-        # callers of `place` add the nodes that they choose.
+        # The nodes that must not be removed because further pods are about to run on them. `fill` adds each
+        # pending pod's nominatedNodeName, and the callers of `place` add the nodes that they choose.
         self.needed: set[str] = set()
         self._cluster = cluster
-        # Finds the NetworkPolicies that select a pod, which then needs a node that enforces policies.
+        # Finds the NetworkPolicies that select a pod. Not every Orchestra node can enforce NetworkPolicies,
+        # and such a pod needs one that can.
         self._selections = PolicySelections(cluster.policies)
         self._claims = cluster.claims(self.view) if cluster.claims else None
 
@@ -137,6 +138,7 @@ class ClusterModel:
             self.view.set_node(node)
             yield
         for name in sorted(self.nodes):
+            # `shape_name` reads the name of the node's shape from one of its labels.
             nodes_of_shape = self.nodes_by_shape.get(shape_name(self.nodes[name]))
             if nodes_of_shape is not None:
                 nodes_of_shape.append(self.nodes[name])
@@ -173,8 +175,8 @@ class ClusterModel:
         """Returns what a pod requires of a node, and the reason if its claims rule out all nodes, or ""."""
         # `first_of` returns the name of a NetworkPolicy that selects the pod, or "".
         shape = shape_of(pod, self._selections.first_of(pod))
-        # `needs.nodes` has the sets of nodes to which the claims restrict the pod. `needs.obstacle` is the
-        # reason if they rule out all nodes.
+        # Each item of `needs.nodes` is one constraint from the claims, with the names of the nodes that it
+        # allows. `needs.obstacle` is the reason if the claims rule out all nodes.
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:
             shape = replace(shape, volume_nodes=tuple(needs.nodes))
@@ -198,6 +200,7 @@ class ClusterModel:
         """Cordons or uncordons one of the cluster's existing nodes, in the model only."""
         node = copy_of(self.nodes[name])
         node.spec.unschedulable = is_cordoned
+        # The taint only mirrors `spec.unschedulable`, and would keep pods off a node that is uncordoned here.
         for taint in [each for each in node.spec.taints if each.key == UNSCHEDULABLE_TAINT]:
             node.spec.taints.remove(taint)
         self.view.set_node(node)

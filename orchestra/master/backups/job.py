@@ -1,8 +1,9 @@
 """Runs the last steps of a scheduled backup in a child process: storing it, and restoring it as a test.
 
 The trial restore loads all of the cluster's objects into memory, and the backup folder may be on a network
-mount that hangs. Neither may affect the master. `scheduled.py` calls `run_in_child`. The child's program is
-`worker.py`; it reads the pickled job from stdin, and writes the pickled outcome to stdout.
+mount that hangs. Neither may affect the master (the control plane server), which calls `run_in_child` from
+`scheduled.py`. The child runs `worker.py`, which reads the pickled job from stdin and writes the pickled
+outcome to stdout.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ class BackupJob:
 
     # The new backup. The job may use the folder that it is in as scratch space.
     file: Path
-    # The description of the backup in `file`.
+    # When the backup in `file` was taken, which cluster it is of, and its size.
     backup: Backup
     # The scheduled time that the backup is taken for, in Unix seconds.
     due: int
@@ -46,8 +47,9 @@ class BackupOutcome:
     backup: Backup
     # Why older backups were not deleted, or "" if nothing prevented it.
     warning: str = ""
-    # Tells the user which volumes or images the backup lacks, and which flag of the master would include
-    # them, as in "2 volumes (--backup-volumes)". Otherwise "".
+    # The data of volumes and the images in Orchestra's built-in registry are backed up only if the master
+    # runs with a flag. This names the omitted data and that flag, as in "2 volumes (--backup-volumes)", or
+    # is "".
     left_out: str = ""
 
 

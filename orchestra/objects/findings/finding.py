@@ -14,7 +14,7 @@ _NAMES_MAX = 4
 class Finding:
     """A fault and its remedy.
 
-    Both texts begin in lower case and have no full stop; str() joins them as sentences.
+    `problem` and `remedy` begin in lower case and have no full stop; str() joins them as sentences.
     """
 
     problem: str
@@ -26,8 +26,7 @@ class Finding:
     fix: str = ""
     # Whether the fix takes effect only at the next boot.
     needs_reboot: bool = False
-    # Lines of further explanation, such as the diagnosis of a failing workload with its pods' Events and
-    # logs.
+    # Lines of further explanation, such as the Events and logs of a failing workload's pods.
     details: tuple[str, ...] = ()
 
     def __str__(self) -> str:

@@ -1,8 +1,9 @@
 """Converts between stored objects and the JSON documents that admission webhooks and CEL expressions see.
 
-`form` is a built-in or custom kind in the API version that the webhook or admission policy asks for, such as
-HorizontalPodAutoscaler in autoscaling/v1. `form.message` is its protobuf class. The store may keep the kind
-in another version, `form.stored`. `form.from_stored` and `form.to_stored` convert an object between the two.
+A `form` is a built-in or custom kind in one API version, such as HorizontalPodAutoscaler in autoscaling/v1.
+Here it is the version that the webhook or admission policy asks for. `form.message` is its protobuf class.
+`form.stored` is the same kind in the version in which it is stored, which may be another one.
+`form.from_stored` and `form.to_stored` convert an object between the two versions.
 """
 
 from typing import TYPE_CHECKING, Any, cast
@@ -21,8 +22,8 @@ if TYPE_CHECKING:
 def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
     """Returns a stored object as the REST API serves it in `form`, with apiVersion and kind.
 
-    A custom object is not converted to the version of `form`: the document has the object's own apiVersion.
-    The caller may change the result.
+    The exception is an object of a custom resource, which is not converted: its document has the object's own
+    apiVersion, even if `form` has another. The caller may change the result.
     """
     api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
     # `with_expanded_fields` expands the managed fields, which the store keeps in a compact encoding.
@@ -35,7 +36,7 @@ def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
 
 
 def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False) -> Decoded[Any]:
-    """Decodes a document in `form`. Returns the object of the stored kind, and the decoding problems.
+    """Decodes a document in `form`. Returns the object in its stored version, and the fields' errors.
 
     It does not check apiVersion and kind. Of a custom object it checks only the metadata: the rest is pruned
     and validated when the object is written. With `strict`, unknown fields are problems too.
@@ -49,5 +50,6 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     # `clear_zeros` normalizes the message to what Kubernetes would see: for example, it unsets a field with a
     # zero value unless the field is a pointer in Go.
     clear_zeros(decoded.message)
-    # For a custom object, `adopt` sets apiVersion and kind, because all custom kinds share one message class.
+    # All custom kinds share one message class, so `adopt` writes the form's apiVersion and kind into a custom
+    # object. It returns a built-in object unchanged.
     return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)

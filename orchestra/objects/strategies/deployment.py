@@ -1,11 +1,8 @@
 """The API strategy for Deployment: its rules for writes, and how it is printed.
 
 A Deployment keeps a number of pods running, and replaces them gradually when their template changes. The base
-class in `strategy.py` documents each attribute and hook of a strategy.
-
-`errors.with_kubernetes_path(path, kubernetes_path)` gives errors two field paths. `path` leads to the
-offending value, so that the command line can show its line in a manifest. REST clients get `kubernetes_path`,
-which is where Kubernetes reports the same error.
+class in `strategy.py` documents each attribute and hook of an API strategy. The term comes from Kubernetes'
+API server, and is unrelated to a Deployment's `spec.strategy`.
 """
 
 from collections.abc import Sequence
@@ -76,9 +73,9 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
     """
 
-    # A name that is not a DNS label causes a warning, whose text says where the name is used.
+    # A name that is not a DNS label causes a warning, which quotes this text.
     name_is_used_in = "Pod names and hostnames"
-    # The fields of `metadata` that a REST write of the `status` subresource also updates.
+    # A write to the `status` subresource may also change these fields of `metadata`.
     metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -97,7 +94,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
         set_pod_spec_defaults(spec.template.spec)
 
     def is_new_generation(self, new: apps.Deployment, old: apps.Deployment) -> bool:
-        """Whether an update increments metadata.generation even if it changes only metadata.
+        """Whether an update that leaves the spec unchanged still increments metadata.generation.
 
         A change of annotations does, because the controller must copy them to the ReplicaSet. The revision
         annotation is ignored, because the controller writes it itself.
@@ -149,7 +146,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
         ]
 
     def related_queries(self, obj: apps.Deployment) -> RelatedQuery:
-        """Returns the list request for the ReplicaSets that `describe` gets as `related`."""
+        """Returns the query for the Deployment's ReplicaSets. The caller passes its result to `describe`."""
         return RelatedQuery(REPLICA_SET, obj.metadata.namespace, labels=self.pod_selector(obj))
 
     def describe(self, out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]) -> None:
@@ -167,7 +164,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             f"{spec.replicas} desired | {status.updatedReplicas} updated | {status.replicas} total | "
             f"{status.availableReplicas} available | {status.unavailableReplicas} unavailable",
         )
-        # A Deployment that uses Orchestra's scale-to-zero feature shows whether it is scaled down.
+        # Orchestra can scale an idle Deployment to zero, and it then "sleeps". Otherwise the text is "".
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("StrategyType", spec.strategy.type)
@@ -186,7 +183,9 @@ def _validate_rollout(errors: FieldErrors, strategy: apps.DeploymentStrategy) ->
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     path = "spec.strategy"
-    type_errors = errors.with_kubernetes_path(f"{path}.type", path)
+    # Kubernetes reports an invalid type at spec.strategy, so REST clients get that path. The command line
+    # gets the exact path, spec.strategy.type, so that it can show the manifest's line.
+    type_errors = errors.with_kubernetes_path(f"{path}.type", kubernetes_path=path)
     if not type_errors.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
         return
     if strategy.type == "Recreate":

@@ -5,6 +5,7 @@ base class in `strategy.py` documents each attribute and hook of a strategy.
 
 `ip_problem` and the functions of `names` return an error message for an invalid text, and otherwise None.
 `errors.check` runs such a function, records its message, and returns whether the text is valid.
+`errors.check_required` also reports an empty text as missing.
 """
 
 from ipaddress import ip_address
@@ -28,7 +29,7 @@ DOCS = {
 class IPAddressStrategy(Strategy[networking.IPAddress]):
     """The strategy for IPAddresses. The name must be canonical, so that an address has only one store key."""
 
-    # The generic check only requires the name to fit into a URL path. `validate` checks the rest.
+    # Any name that fits into a URL path passes this check. `validate` then requires it to be an IP address.
     name_syntax = "path_segment"
     # The objects have no metadata.generation.
     has_generation = False

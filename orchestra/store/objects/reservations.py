@@ -15,7 +15,7 @@ from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Ke
 from orchestra.store.objects.encoding import encode_for_storage
 
 
-# `record` makes a hashable dataclass with slots, which the type checker treats as frozen.
+# `@record` is like `@dataclass(frozen=True, slots=True)`, except that only the type checker forbids changes.
 @record
 class Reservation:
     """A key that a write sets together with its object.
@@ -25,8 +25,8 @@ class Reservation:
 
     key: bytes
     value: bytes
-    # Builds the user's error if the key is taken. Its argument is the stored key and value. If this is None,
-    # as for an automatically chosen port or a quota's usage, the write is retried with new reservations.
+    # Builds the error for the user if the key is taken, from the entry that the store already has under it.
+    # With None, as for an automatically chosen port, the write is instead retried with new reservations.
     conflict_error: Callable[[KeyValue], Invalid] | None = None
     # The mod revision that the key must have, or 0 if it must not exist.
     revision: int = 0
@@ -53,7 +53,7 @@ class ReservationSet:
 
     @property
     def keys(self) -> list[bytes]:
-        """The keys to read if the write fails."""
+        """The keys that the transaction reads if it fails, so that `raise_if_taken` can tell why."""
         return [reservation.key for reservation in self.acquired]
 
     @property
@@ -87,7 +87,8 @@ NO_RESERVATIONS = ReservationSet()
 def rewrite_reservation(obj: ApiObject) -> Reservation:
     """Returns a reservation that stores another object, such as a ResourceQuota, in the same transaction.
 
-    `obj` is a modified private copy. The write fails if the object has changed since it was read.
+    `obj` is the caller's copy of the stored object, with the changes to store and with its resourceVersion as
+    read. The write fails if the stored object has changed since then.
     """
     revision = int(obj.metadata.resourceVersion)
     return Reservation(_key(obj), encode_for_storage(obj), revision=revision)

@@ -1,6 +1,9 @@
-"""A TCP and UDP proxy in the node agent's process, which serves Services where nftables rules cannot.
+"""A TCP and UDP proxy for Services. It runs inside the node agent, Orchestra's kubelet and kube-proxy.
 
-Start reading at `proxy.py`. It accepts connections at node ports and host ports, and forwards each to an
-endpoint. For pods that cannot reach cluster IPs, `network/fallback` gives each Service a loopback address,
-and the proxy listens there too. See docs/host-network.md.
+Start reading at `proxy.py`. It listens on those node ports and host ports that the node's nftables rules do
+not handle, and forwards each connection to an endpoint.
+
+On a node that cannot give pods their own IP addresses, for example, cluster IPs do not work. The package
+`network/fallback` then gives each Service a loopback address instead, and the proxy listens there too. See
+docs/host-network.md.
 """

@@ -2,7 +2,7 @@
 
 A container depends on the address if it listens on it, which is possible when its pod shares the node's
 network, or if it has the address in a downward API variable. Only containers with restart policy Always are
-restarted. The agent (the node's daemon, like the kubelet) calls `address_changed` from `agent.py`.
+restarted. The node agent (Orchestra's kubelet) calls `address_changed` from `agent.py`.
 
 A run is one start of a container, numbered from 1. A worker is the task that runs one pod. The `PodRegistry`
 has all workers by pod uid, and its `tell` sends one a message. In a container's state, `plan` has the
@@ -57,9 +57,9 @@ def depends_on_former_address(
 ) -> bool | None:
     """Whether a running container on the node's network depends on one of the node's former addresses.
 
-    `ports` are the container's declared ports, each with the port of the node (`host_port`) and the hostIP
-    (`host`) on which it listens. `sockets` are all listening sockets of the node. Returns None if the
-    container does not listen yet.
+    `ports` are the container's declared ports. In each, `host_port` is the port number on which the container
+    listens, and `host` is its hostIP or "". `sockets` are all listening sockets of the node. Returns None if
+    the container does not listen yet.
     """
     if any(entry.valueFrom.fieldRef.fieldPath in _ADDRESS_FIELDS for entry in container.env):
         return True
@@ -97,7 +97,7 @@ class AddressChangeHandler:
         self._status_changed.set()
 
     async def address_changed(self, former: str) -> None:
-        """Informs all workers that the node's address is no longer `former`, and begins the check."""
+        """Tells all workers that the node's address is no longer `former`, and wakes the loop in `run`."""
         if former != self._address.value:
             self._former.add(former)
         self._former.discard(self._address.value)
@@ -130,7 +130,7 @@ class AddressChangeHandler:
                 self._candidates.discard(run)
             if depends:
                 to_restart.append(run)
-        # `is_assigned` tests whether the given address is assigned to this machine.
+        # The old address still works if one of the machine's network interfaces still has it.
         old_address_works = any(is_assigned(address) for address in self._former)
         parallel = _PARALLEL_RESTARTS_WHILE_IN_USE if old_address_works else _PARALLEL_RESTARTS
         for start in range(0, len(to_restart), parallel):
@@ -151,8 +151,7 @@ class AddressChangeHandler:
             return False
         if container_state.phase is not Phase.RUNNING:
             return None
-        # The container's entry in the pod's spec.
-        container = worker.runner.manifest_of(name)
+        container: core.Container = worker.runner.manifest_of(name)
         # A pod with its own network namespace does not listen on the node's address.
         if worker.network.has_own_namespace:
             return any(entry.valueFrom.fieldRef.fieldPath in _NODE_FIELDS for entry in container.env)
@@ -170,13 +169,13 @@ class AddressChangeHandler:
             message = (
                 f"restarting container {container}: the node's address has changed to {self._address.value}"
             )
-            self._record(
-                worker.pod, instructions.RecordEvent("Normal", "NodeAddressChanged", message, container)
-            )
+            kubernetes_event = instructions.RecordEvent("Normal", "NodeAddressChanged", message, container)
+            self._record(worker.pod, kubernetes_event)
+            # `title` is the pod's "namespace/name".
             log.info(
                 "restarting a container for the node's new address", pod=worker.title, container=container
             )
-            await self._registry.tell(worker, events.RestartRequested(container, number))
+            await self._registry.tell(worker, events.RestartRequested(container, run=number))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_RESTART_TIMEOUT_S):
                 while any(not _has_restarted(run, worker) for run, worker in waiting.items()):

@@ -1,13 +1,13 @@
 """Opens (creates) and closes (removes) a pod's sandbox: the namespaces and cgroup that its containers share.
 
-The pod's worker (`pods/worker.py`) calls this module on the instructions of the pod's state machine. Before
-the container runtime creates the sandbox, the pod waits for its volumes, and if necessary for the node's IP
-address and for the node's lease.
+This is part of the node agent, Orchestra's kubelet. The pod's worker (`pods/worker.py`) calls this module on
+the instructions of the pod's state machine. Before the container runtime creates the sandbox, the pod waits
+for its volumes, and if necessary for the node's IP address and for the node's lease.
 
-The lease is the control plane's promise not to replace the node's StatefulSet pods for some time. A pod with
-the annotation orchestra.dev/at-most-one: "true", which the StatefulSet controller sets, is "leased": it is
-stopped when the lease expires, so that it cannot still run on an unreachable node when its replacement
-starts.
+The lease is not a Lease object, but the control plane's promise not to replace the node's pods for some time.
+A pod with the annotation `orchestra.dev/at-most-one: "true"`, which Orchestra's StatefulSet controller sets,
+is "leased": it is stopped when the lease expires, so that it cannot still run on an unreachable node when its
+replacement starts.
 
 RuntimeLost means that the container runtime's process has ended, and every container with it. MailboxClosed
 means that the queue of events for the pod's state machine has been closed.
@@ -111,12 +111,13 @@ class PodSandbox:
         runtime = self._context.runtime
         # This is not done in the constructor, because it fails on a full disk and then has to be retried.
         self._directory.make(self.pod, logs_in=settings.node_log_dir)
-        # `prepare` waits for the volumes' sources and creates their directories. `populate`, at the end,
-        # writes their files, which has to wait until the sandbox has mounted the tmpfs volumes.
+        # `prepare` waits for the ConfigMaps, Secrets and PersistentVolumes that the pod needs, and creates
+        # the volumes' directories. `populate`, at the end, writes their files, which has to wait until the
+        # sandbox has mounted the tmpfs volumes.
         if not await self._volumes.prepare(self._volume_failed):
             return False
-        # A pod in the node's network serves its ports at the node's address. `network.ports` has the ports of
-        # each container.
+        # A pod without its own network namespace listens on the node's IP address, so it needs that address
+        # if any of its containers declares a port.
         if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
         if needs_lease(self.pod):
@@ -124,15 +125,15 @@ class PodSandbox:
             self.leased = True
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         node_network = self._context.network
-        # `has_cluster_ips` is whether the pod can reach cluster IPs and the node's DNS server.
+        # The cluster's DNS server runs on each node, but a pod that cannot reach cluster IPs cannot use it.
         dns = ClusterDns(node_network.nameserver if network.has_cluster_ips else "", node_network.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.tmpfs_volumes(), limits, leased=self.leased)
         if has_user_namespace(self.pod.spec):
             spec = _with_user_namespace(spec, self._directory.user_ids)
         await runtime.open_sandbox(spec)
         if not network.has_own_namespace:
-            # If cluster IPs do not work in the node's network, this lists the Services in the pod's
-            # /etc/hosts.
+            # If the pod cannot reach cluster IPs, this writes the names of Services into its /etc/hosts, as a
+            # substitute for DNS.
             await self._context.write_service_names(self.pod)
         else:
             try:
@@ -205,9 +206,12 @@ def _own_network_sysctls() -> dict[str, str]:
 
 
 def _with_user_namespace(spec: SandboxSpec, record_file: Path) -> SandboxSpec:
-    """Adds a user namespace, for `hostUsers: false`. The runtime records its id range in `record_file`."""
+    """Adds a user namespace, for `hostUsers: false`.
+
+    The runtime chooses which of the node's uids and gids the pod gets, and saves its choice in `record_file`.
+    """
     # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped. A pod's
-    # namespace has `id_ranges.SIZE` ids. The slice protects int() from an overlong number.
+    # namespace has `id_ranges.SIZE` ids. `[:16]` is there because int() rejects thousands of digits.
     sysctls = dict(spec.sysctls)
     match sysctls.get(_PING_GROUP_RANGE, "").split():
         case [low, high] if high.isdecimal() and int(high[:16]) >= id_ranges.SIZE:

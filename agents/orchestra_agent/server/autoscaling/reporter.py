@@ -1,8 +1,9 @@
 """The loop that samples the CPU and memory usage (the *load*) of a node's autoscaled pods, and reports it.
 
-The reports go to the master: the control plane server that runs the controllers. The master sends the list of
-pods that HorizontalPodAutoscalers target, the *followed* pods. `sampler.py` reads their usage counters, and
-the `LoadWatch` keeps the recent samples and decides what to report.
+The loop runs in the node agent. It reports to the master, the control plane server that runs the controllers.
+The master tells the agent which pods are targets of HorizontalPodAutoscalers: the *followed* pods.
+`sampler.py` reads their CPU and memory usage, and the `LoadWatch` keeps the recent samples and decides what
+to report.
 """
 
 import asyncio
@@ -16,7 +17,7 @@ from orchestra_agent.server.autoscaling.load_watch import LoadWatch, Samples
 
 
 class LoadSampler(Protocol):
-    """The source of the containers' counters."""
+    """Reads the containers' counters of CPU time and memory."""
 
     # The time to wait between two calls of `sample`.
     pause_ns: int
@@ -53,12 +54,12 @@ class LoadReporter:
         while True:
             await self._followed.wait()
             if not (uids := self._watch.uids):
-                # `sample` is still called once with the empty list, so that it closes the cgroup files that
-                # it has kept open for earlier pods.
+                # Pause the loop after this iteration. `sample` is still called with the empty list, so that
+                # the sampler closes the cgroup files of the pods that are no longer followed.
                 self._followed.clear()
             samples = await self._sampler.sample(uids)
-            # `step` adds the samples, and returns the pods to report without waiting for a query: those that
-            # are newly measured, can no longer be measured, or whose load has risen sharply.
+            # `step` adds the samples, and returns a report to send without waiting for a query. It has the
+            # pods that have their first measurement, can no longer be measured, or have a sharp rise in load.
             report = self._watch.step(self._clock.monotonic_ns(), samples)
             if report.pods:
                 self._send(report)

@@ -1,5 +1,5 @@
-"""Measures the resource usage of the node and its pods, for masters and for Prometheus.
+"""Measures the resource usage of the node and its pods, for the control plane and for Prometheus.
 
-`metering.py` is the entry point, and answers the masters' requests for measurements. It imports most other
-modules of this package only when a request first needs them.
+`metering.py` is the entry point, and answers the control plane's requests for measurements. It imports most
+other modules of this package only when a request first needs them.
 """

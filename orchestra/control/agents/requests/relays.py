@@ -1,10 +1,10 @@
-"""Connects API clients to agents through the leading master, for logs, exec and port forwarding.
+"""Connects API clients to node agents (Orchestra's kubelets), for logs, exec and port forwarding.
 
-Masters (control plane servers) never connect to agents (node daemons), which may be behind NAT. So the
-handler of the client's request (the *caller*) opens a *relay*, and sends the relay's id to the agent in its
-*session*, the gRPC stream that each agent keeps open to the leading master. The agent *dials back*: it makes
-a new gRPC call with that id. Then each side reads the other's encoded messages. Nothing is buffered, so a
-side that does not read slows the other down.
+This runs on the leading master: the control plane server that is elected to run the controllers. Masters
+never connect to agents, which may be behind NAT. So the handler of the client's request (the *caller*) opens
+a *relay*, and sends the relay's id over the gRPC stream that the agent keeps open to this master. The agent
+*dials back*: it makes a new gRPC call with that id. Then each side reads the other's encoded messages.
+Nothing is buffered, so a side that does not read slows the other down.
 """
 
 import asyncio
@@ -70,15 +70,15 @@ class StreamRelay:
                     return
                 yield message
         except CallError:
-            # A CallError means that a gRPC call has ended with an error status. Here this master has
-            # ended the agent's call, because it is stopping or has lost the leadership.
+            # The agent's gRPC call was aborted, because this master is stopping or is no longer the leader.
             pass
         raise Unavailable(f'the agent of node "{self.node}" was lost while it sent {self._description}')
 
     async def inputs(self, outputs: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
         """Attaches the agent's messages (`outputs`), and yields the caller's messages for the agent.
 
-        It never finishes by itself: the agent ends its call.
+        After the caller's last message it waits until it is cancelled, because returning would end the
+        agent's gRPC call while the agent may still have output to send.
         """
         self._outputs.set_result(outputs)
         if self._inputs is not None:
@@ -86,7 +86,7 @@ class StreamRelay:
                 async for message in self._inputs:
                     yield message
             except CallError:
-                # The client's call has ended. `pod_streams.py` tells the agent, with the message CloseStream.
+                # The API client's gRPC call has ended. The caller, not the relay, tells the agent to stop.
                 pass
         await asyncio.Event().wait()
 

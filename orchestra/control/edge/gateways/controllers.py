@@ -6,14 +6,16 @@ the Gateway API's objects and the built-in objects to which they refer, and repo
 puts the rules into the route table, which is sent to the nodes' HTTP proxies. `status_writer.py` then writes
 the statuses. A route is an object of one of ROUTE_KINDS: an HTTPRoute or a GRPCRoute.
 
-A front is a port on which the proxies listen. Its name is "nodes/PORT" for a port on the nodes' own
-addresses, and "NAMESPACE/GATEWAY/PORT" for a port behind a Gateway's Service. Orchestra creates a "front
-Service" for each Gateway, and one for all Ingresses. Its endpoints are the nodes' proxies. For each port of a
-Gateway, `TargetPorts` allocates the port on the nodes to which its Service forwards.
+Orchestra runs an HTTP proxy on the nodes. A "front" is a port at which clients reach these proxies. Its name
+is "nodes/PORT" for a port on the nodes' own addresses, and "NAMESPACE/GATEWAY/PORT" for a port of a Gateway's
+Service. Orchestra creates such a "front Service" for each Gateway, and its endpoints are the nodes' proxies.
+`TargetPorts` allocates the targetPorts of these Services, on which the proxies listen.
 
-A fact is something that a plan has looked up, such as another object, or (POOL_FACT) whether the cluster has
-a pool of load-balancer addresses. When a fact changes, the plans that depend on it are computed again. `Edge`
-is the state that the Ingress and Gateway controllers share.
+A `Fact` identifies an input that a plan has looked up. It is either a reference to another object, or
+POOL_FACT, which stands for whether the cluster has a pool of IP addresses for LoadBalancer Services. When an
+input changes, the plans that used it are computed again.
+
+`Edge` is the state that the Ingress and Gateway controllers share.
 
 KINDS are the Gateway API's kinds that have plans, and TLS_POLICY is BackendTLSPolicy. A `ResourceRef` is an
 object's kind, namespace and name. DEFAULT_CLASS_REF refers to Orchestra's own GatewayClass.
@@ -72,7 +74,10 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     keeps its rules meanwhile. `caught_up` is called once all existing objects are planned.
     """
     await run_with_caches(
-        edge.context.objects, KINDS, "planner", lambda caches: _PlannerLoop(edge, caches).run(caught_up)
+        edge.context.objects,
+        KINDS,
+        name="planner",
+        reader=lambda caches: _PlannerLoop(edge, caches).run(caught_up),
     )
 
 
@@ -92,13 +97,13 @@ class _PlannerLoop:
         # Each Gateway, by the key of its Service.
         self._gateways_by_service: dict[Key, ResourceRef] = {}
         cluster = ClusterLookups(
-            self._services.get,
-            self._namespace_labels,
-            self._certificate,
-            lambda: edge.front_services.has_pool,
-            is_front_service,
+            service=self._services.get,
+            namespace_labels=self._namespace_labels,
+            certificate=self._certificate,
+            has_pool=lambda: edge.front_services.has_pool,
+            is_proxy_service=is_front_service,
         )
-        self._planner = Planner(edge.table, cluster, self._ports, self._queue.add)
+        self._planner = Planner(edge.table, cluster, self._ports, enqueue_status=self._queue.add)
 
     async def run(self, caught_up: Callable[[], None]) -> None:
         edge = self._edge
@@ -106,7 +111,7 @@ class _PlannerLoop:
         caches: tuple[Informer, ...] = (*self._caches.values(), *shared)
         for cache in caches:
             await cache.synced.wait()
-        # The code that explains why a route does not work reads the Gateway API's objects from here.
+        # Share these informers with the route diagnostics in `insight/route_checks`.
         edge.gateway_caches = self._caches
         with ExitStack() as stack:
             stack.callback(self._queue.close)
@@ -121,7 +126,7 @@ class _PlannerLoop:
                     self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             caught_up()
-            async with Supervisor("statuses", rng=edge.context.objects.rng) as tasks:
+            async with Supervisor(name="statuses", rng=edge.context.objects.rng) as tasks:
                 reconciler = GatewayStatusReconciler(edge, self._planner, self._caches, self._queue)
                 tasks.start("controller/gateway", Controller("gateway", reconciler, _WORKERS).run)
                 while True:
@@ -150,7 +155,7 @@ class _PlannerLoop:
             self._services.subscribe(self._service_changed),
             self._namespaces.subscribe(partial(self._built_in_changed, "Namespace")),
             edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
-            # The default ServiceCIDR records whether the cluster has a pool of load-balancer addresses.
+            # Orchestra stores the pool of LoadBalancer addresses on the ServiceCIDR named "kubernetes".
             self._cidrs.subscribe(lambda old, new: self._fact_changed(POOL_FACT)),
             *edge.front_services.subscribe(self._front_service_changed),
             edge.front_status_changed.subscribe(self._front_status_changed),
@@ -165,7 +170,7 @@ class _PlannerLoop:
                 elif ref.kind in ROUTE_KINDS:
                     await self._compile_patterns(ref)
                 self._planner.plan(ref, self._parsed(ref))
-            except Exception as error:  # noqa: BLE001 - the object may be malformed if its CRD has no schema
+            except Exception as error:  # noqa: BLE001 - one malformed object must not stop the others' plans
                 log.error("an object cannot be planned, and is not served", error, object=str(ref))
                 self._planner.plan(ref, None)
             await asyncio.sleep(0)
@@ -183,8 +188,8 @@ class _PlannerLoop:
         """Compiles a route's regular expressions in a thread, so that its plan finds them cached."""
         obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
         if obj is not None and has_patterns(obj):
-            # Calls with the same queue name, here "ingress", run one at a time.
-            await compute_in_thread(partial(compile_ahead, obj), "ingress")
+            # Calls with the same queue name run one at a time.
+            await compute_in_thread(partial(compile_ahead, obj), queue_name="ingress")
 
     def _parsed(self, ref: ResourceRef) -> ParsedResource | None:
         """Returns the parsed object, or None if it does not exist."""
@@ -237,7 +242,7 @@ class _PlannerLoop:
             self._queue.add(ref)
 
     def _front_status_changed(self, fronts: Collection[str] | None) -> None:
-        """Queues status updates for Gateways when the set of nodes that listen on `fronts` may have changed.
+        """Queues status updates for Gateways, after a node may have started or stopped serving `fronts`.
 
         All Gateways are queued if `fronts` is None (all fronts), or has a front of the form "nodes/PORT".
         """
@@ -252,14 +257,14 @@ class _PlannerLoop:
             self._queue.add(ref)
 
     def _rejections_changed(self, name: str) -> None:
-        """Queues status updates after a route or a TLS Secret was rejected, or its rejection has changed.
+        """Queues status updates when a route or a TLS Secret is rejected, or the rejection changes or ends.
 
-        `name` identifies that route or Secret. A proxy can reject either, and a route is also rejected if it
-        conflicts with another route.
+        `name` is KIND/NAMESPACE/NAME for a route, and NAMESPACE/NAME for a Secret. A node's proxy can reject
+        either, and a route is also rejected if it conflicts with another route.
         """
         words = name.split("/")
         if len(words) == 2:
-            # It is the NAMESPACE/NAME of a TLS Secret, which any Gateway may use.
+            # Any Gateway may use this Secret.
             self._queue_gateways()
         elif len(words) == 3 and words[0] in ROUTE_KINDS:
             self._queue.add(ResourceRef(*words))

@@ -1,13 +1,15 @@
 """Hides from history queries the records of deleted namespaces, and the field values of deleted objects.
 
-The dashboard's history has "marks" (records of events and changes) and "series" of usage samples. It
-identifies objects by name, and a name can pass to another tenant. So `queries.py` compares each mark and each
-series with the creation of the namespace or the object that has the name now. Purging the history at each
-deletion would not do: every master keeps a copy, and could miss the deletion. A mark may also reach the
-leader (the master that runs the controllers) only after the deletion.
+The dashboard's history has "marks" (records of Events and of changes to objects) and "series" of usage
+samples. A mark of a change includes the old and new values of the changed fields.
 
-A mark's `subject` is the object that it is about. Its `revision` is the resourceVersion of the object from
-which it was made.
+The history identifies objects by name, and a name can pass to another tenant. So `queries.py` compares each
+mark and each series with the creation of the namespace or the object that has the name now. Purging the
+history at each deletion would not do: every control plane server keeps a copy, and could miss the deletion. A
+mark may also be recorded only after the deletion.
+
+A mark's `subject` is the object that it is about. Its `revision` is the resourceVersion of the Event or the
+changed object that it records.
 """
 
 from typing import NamedTuple
@@ -34,7 +36,8 @@ class Lifetimes:
     async def _creation(self, namespace: str) -> _Creation | None:
         if namespace not in self._namespaces:
             creation = None
-            # Read the raw key-value entry, for its create_revision. `serializable` reads this master's copy.
+            # `guarded_store` is the etcd-like store below the API objects. Only its entries have a
+            # create_revision. As in etcd, `serializable` reads this server's local copy.
             kv = await self._objects.guarded_store.get(
                 NAMESPACE.key("", namespace).encode(), serializable=True
             )
@@ -71,8 +74,9 @@ class Lifetimes:
             creation = await self._creation(namespace)
             if creation is None:
                 return b""
-            # Older samples are downsampled to one per five minutes. `first_after` also skips such a sample if
-            # it may include measurements from before the namespace was created.
+            # The series merges old samples into one for every five minutes. `first_after` returns a start
+            # time that also excludes a merged sample whose five minutes began before the namespace's
+            # creation.
             since = max(since, series.first_after(creation.time))
         return series.between(since, until)
 

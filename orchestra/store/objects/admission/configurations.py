@@ -1,4 +1,4 @@
-"""A master's cache of the webhook configurations, admission policies and policy bindings.
+"""A cache of the webhook configurations, admission policies and policy bindings, in each API server.
 
 Each write of such a configuration also writes the key STAMP_KEY. The "stamp" is the mod revision of that key,
 and so identifies one state of all configurations. The transaction of every other write checks that the stamp
@@ -32,9 +32,9 @@ from orchestra.store.objects.reservations import ReservationSet
 log = get_logger("admission")
 
 T = TypeVar("T")
-# Implements the CEL variable `authorizer`. It takes the user who makes the write (an `Author`) and an
-# `AccessCheck`, and returns an `AccessDecision`. The last two classes are in `orchestra.objects.cel`, which
-# is loaded only when it is needed.
+# The function that answers the authorization checks of CEL expressions (their variable `authorizer`). Its
+# arguments are the user who makes the write and an `AccessCheck`, and its result is an `AccessDecision`.
+# `Any` stands for these two classes, so that this module need not import the CEL package.
 Authorize = Callable[[Author, Any], Awaitable[Any]]
 
 # Writes of these kinds bypass webhooks and policies, so that a broken configuration can always be removed.
@@ -45,8 +45,8 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# Added to the transaction that writes a configuration, so that the stamp changes. It reserves and releases
-# nothing: a `ReservationSet` carries a write's extra operations, and `released` holds the unconditional ones.
+# An extra operation for the transaction that writes a configuration, so that the stamp changes. Extra
+# operations are passed as a `ReservationSet`. Despite its name, `released` takes any unconditional operation.
 STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 

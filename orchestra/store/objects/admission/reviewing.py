@@ -8,13 +8,13 @@ The order is that of Kubernetes. The built-in plugins mutate, then the reviewers
 reviewer has changed the object. After validation the built-in plugins check the object, then the reviewers,
 and quotas come last.
 
-A "form" (a `Resource`) is one API group and version of a kind, and `write_options.view` is the form in which
-a request is written.
+A "form" (a `Resource`) is a kind in one API version. `write_options.view` is the form that the client has
+used, such as HorizontalPodAutoscaler in autoscaling/v1, or None for the version in which the kind is stored.
 
-Admission reads objects from caches, which may be outdated. So for each store key that it has read, it adds
-comparisons (like etcd's Compare) to `request.preconditions`. They make the write's transaction fail if that
-key has changed. One key, STAMP_KEY, stands for all webhook and policy configurations, because each write of a
-configuration also writes that key.
+Admission reads objects from caches, which may be outdated. So `request.preconditions` maps the store key of
+each object that was read to comparisons (like etcd's Compare), which make the write's transaction fail if
+that object has changed. All webhook and policy configurations are covered by one key, STAMP_KEY, because each
+write of a configuration also writes that key.
 
 The store keeps metadata.managedFields in a compressed encoding, which is called "packed".
 """
@@ -81,14 +81,15 @@ class Reviewer:
         """
 
     async def validate(self, attributes: Attributes) -> None:
-        """Checks the valid object as it will be stored."""
+        """Checks the object as it will be stored, after it has passed the built-in validation."""
 
 
 @dataclass(slots=True)
 class _UncachedLookups:
-    """Takes the place of the write request in a review that has no transaction.
+    """Stands in for the write request that `LookupCache` expects, in a review that writes nothing.
 
-    Nothing would detect an outdated cache there, so `dry_run` is set, which makes lookups read the store.
+    Without a transaction, nothing checks the preconditions, and so nothing would detect an outdated cache.
+    `dry_run` is set only because it makes `LookupCache` read from the store instead of its cache.
     """
 
     dry_run: bool = True
@@ -116,7 +117,8 @@ class WriteReview:
         self._configurations = configurations
         # The keys of the preconditions that have already been checked against the store.
         self._checked: set[bytes] = set()
-        # Strong references would be a cycle, which would keep the request and the configurations in memory.
+        # `attributes` refers back to this review only weakly. A reference cycle would keep the request in
+        # memory until the garbage collector runs.
         review = weakref.proxy(self)
         attributes.set_object = partial(WriteReview._set_object, review)
         attributes.check_preconditions = partial(WriteReview._check_preconditions, review)
@@ -135,7 +137,7 @@ class WriteReview:
                 await each.mutate(self._attributes, rerun_plugins)
 
     async def validate(self) -> None:
-        """Lets the reviewers check the prepared object."""
+        """Lets the reviewers check the object as it will be stored."""
         self._expose_object(None)
         self._attributes.name = self._request.name
         if self._request.kind is NAMESPACE:
@@ -174,7 +176,9 @@ class WriteReview:
         if request.operation is not CREATE and metadata.name != before.name:
             raise BadRequest("it changes the object's name")
         if self._attributes.subresource_type is _SCALE:
-            request.obj = scaling.with_scale(request.obj, obj, None, request.write_options.view)
+            request.obj = scaling.with_scale(
+                request.obj, obj, current_replicas=None, version=request.write_options.view
+            )
         else:
             # As in Kubernetes, no manager owns the fields that a webhook sets, unless the webhook also
             # patches metadata.managedFields. The comparison uses the unpacked fields, which the webhook saw.
@@ -195,10 +199,11 @@ class WriteReview:
         """Checks the new preconditions before a webhook is called. Raises: PreconditionsOutdated."""
         preconditions = self._request.preconditions
         unchecked = [each for key in preconditions.keys() - self._checked for each in preconditions[key]]
+        # `store.holds` evaluates the comparisons now, without writing.
         if not self._request.dry_run and not await self._configurations.store.holds(unchecked):
             raise PreconditionsOutdated
-        # The cached configurations have just passed this check. If they change from now on, this write counts
-        # as having come before the change, so its transaction need not check them again.
+        # The cached configurations were up to date at this moment, while the write was already in progress. A
+        # later change of them need not apply to this write, so its transaction need not check them again.
         preconditions.pop(STAMP_KEY, None)
         self._checked.update(preconditions)
 
@@ -206,7 +211,7 @@ class WriteReview:
 class ReviewDispatcher:
     """Finds the reviewers for each request to one ObjectStore.
 
-    `author` returns the current request's `Author`: its user, and the settings for reviewing its writes.
+    `author` returns the current request's `Author`: its user, and settings such as a time limit for webhooks.
     `convert` converts objects to another form, and `lookups` caches the other objects that admission reads.
     """
 
@@ -235,16 +240,16 @@ class ReviewDispatcher:
         snapshot = self.configurations.current
         if kind in CONFIGURATION_KINDS:
             if not request.subresource:
-                # `reservations` holds what the transaction writes besides the object. This adds STAMP_KEY.
+                # `reservations` holds the transaction's extra operations. STAMP_WRITE is a Put of STAMP_KEY.
                 request.reservations += STAMP_WRITE
             return None
         request.preconditions[STAMP_KEY] = snapshot.comparisons
-        # `is_reviewed` skips the reviewers, usually because they have already seen this write, or the Binding
-        # or Eviction that has caused it.
+        # `is_reviewed` is set if webhooks and policies must not run for this write. For example, they have
+        # already seen an eviction as an Eviction object, so they do not see the deletion of the pod.
         if snapshot.is_empty or request.is_reviewed:
             return None
         author = self._author()
-        # Some of Orchestra's own writes bypass all webhooks and policies.
+        # A few of the control plane's own writes are exempt, such as deleting the objects of a deleted CRD.
         if author.is_exempt:
             return None
         name = (request.old or request.obj).metadata.name
@@ -252,8 +257,8 @@ class ReviewDispatcher:
         attributes = self._attributes(
             operation,
             request.write_options.view or self._default_form(kind, request.obj),
-            # A controller sets `author.subresource`, for example to "status", if it updates a whole object
-            # where Kubernetes' controller would use that subresource. Webhooks then match as in Kubernetes.
+            # Some of Orchestra's controllers update a whole object where Kubernetes' would write, say, its
+            # status subresource. They set `author.subresource`, so that the same webhook rules match.
             "" if request.operation is DELETE else request.subresource or author.subresource,
             name if kind is NAMESPACE else request.namespace,
             name,
@@ -374,7 +379,7 @@ def _set_options(
     """Copies a request's options into its attributes. `options` is None except for a delete.
 
     `write_options.parameters` has the query parameters fieldManager and fieldValidation, and
-    `write_options.warn` sends a warning to the client. `served_json` gives the JSON that Kubernetes would.
+    `write_options.warn` sends a warning to the client. `served_json` converts a protobuf message to JSON.
     """
     attributes.dry_run = dry_run
     attributes.warn = write_options.warn
@@ -390,7 +395,7 @@ def _set_options(
 def _marking_errors() -> Iterator[None]:
     """Marks the API errors raised in the block as coming from a webhook or a policy.
 
-    For example, the scheduler checks the mark to tell a denied Binding from one that may have been written.
+    Callers can then tell such a refusal, after which nothing was written, from an error of the store.
     """
     try:
         yield

@@ -9,12 +9,12 @@ Kubernetes lacks keep brief measurements from adding more pods than a lasting lo
 
 The history has these time series. `numbers_within` returns a series' values of the last so many seconds.
 
-- `lows`: earlier recommendations, for finding the minimum of a recent period.
-- `lasting_lows`: like `lows`, but a drop is not recorded if it may be only a pause in the load (the argument
-  `may_be_low` of `apply_behavior`). The stabilization window for scaling up uses its minimum.
-- `highs`: earlier recommendations, capped as explained at the end of `apply_behavior`. The stabilization
-  window for scaling down uses its maximum.
-- `sustained`: earlier values of `sustained` in `apply_behavior`, for finding their recent maximum.
+- `lows`: earlier recommendations. Only their minimum over a recent period is used.
+- `lasting_lows`: like `lows`, but without the decreases that were computed while `may_be_low` was true (see
+  `apply_behavior`). The stabilization window for scaling up uses its minimum, and so ignores short pauses.
+- `highs`: earlier recommendations, each reduced to what the limits on scaling up allowed at the time. The
+  stabilization window for scaling down uses its maximum.
+- `sustained`: what the earlier recommendations would have been without spikes.
 - `changes`: the replicas that the autoscaler has added, and as negative numbers those that it has removed.
 """
 
@@ -30,8 +30,8 @@ from orchestra.pb import autoscaling_v2 as v2
 SYNC_SECONDS: Final = 15
 # Kubernetes' default stabilization window for scaling down.
 _DOWN_WINDOW_SECONDS: Final = 300
-# A load that brief measurements have shown for this long without a break no longer counts as a spike. Waiting
-# for a longer measurement would not work, because all measurements are brief while new pods keep starting.
+# A load that brief measurements have shown for this long without a break no longer counts as a spike. Without
+# this rule it might never stop counting as one, because measurements stay brief while new pods keep starting.
 _CONFIRMING_SECONDS: Final = 30
 
 # The reason and the message of a condition or an event.
@@ -85,8 +85,9 @@ def apply_behavior(
         now_ns: the monotonic time.
         current: the target's current replicas.
         wanted: the recommendation. Each metric calls for a number of replicas, and this is the highest.
-        sustained: what `wanted` would be if the pods with brief measurements were idle, so without spikes.
-        steady: like `wanted`, but only of the metrics that have no brief measurement, or 0 if there are none.
+        sustained: the recommendation without spikes, computed as if each briefly measured pod were idle.
+        steady: the highest number of replicas that any metric without brief measurements calls for, or 0.
+            Unlike `sustained`, it leaves out whole metrics instead of single pods.
         floor: the fewest replicas that are safe, given that some measurements are missing or outdated.
         may_be_low: whether the measurements may show less than the lasting load, because they are brief or
             some pods are too new to be counted.
@@ -99,15 +100,16 @@ def apply_behavior(
         """Returns the replicas of some seconds ago, as far as this autoscaler has changed them."""
         return current - sum(numbers_within(history.changes, seconds, now_ns))
 
-    # `justified` limits how far spikes can scale up. It applies the scale-up policies to the most replicas
-    # that were recently needed without spikes (`lasting_replicas`). If they were applied only to the current
-    # replicas, every further spike would add more pods. The limit is never below `sustained`.
+    # The lowest recommendation of the last _CONFIRMING_SECONDS has held all that time, so it is no spike.
     sustained = max(sustained, min([wanted, *numbers_within(history.lows, _CONFIRMING_SECONDS, now_ns)]))
+    # The most replicas that were recently needed without spikes.
     lasting_replicas = max(
         [spec.minReplicas, *numbers_within(history.sustained, _DOWN_WINDOW_SECONDS, now_ns)]
     )
-    justified = max(sustained, _up_limit(spec, lambda seconds: lasting_replicas))
-    upper_limit = max(current, min(justified, _up_limit(spec, replicas_ago)))
+    # Spikes may scale up only as far as the policies allow when starting from `lasting_replicas`. Starting
+    # from the current replicas would let every further spike add more pods.
+    spike_limit = max(sustained, _up_limit(spec, lambda seconds: lasting_replicas))
+    upper_limit = max(current, min(spike_limit, _up_limit(spec, replicas_ago)))
     lower_limit = min(current, _down_limit(spec, replicas_ago))
 
     stable = _stabilized(spec, history, now_ns, current, wanted)
@@ -136,10 +138,10 @@ def apply_behavior(
         else:
             replicas = spec.minReplicas
             limited = TOO_FEW
-    # The scale-down window keeps the replicas at its highest recommendation, so the one recorded for it has
-    # two caps. Without `upper_limit`, the window could go on adding pods after the load has dropped. Without
-    # the second cap, recurring spikes would keep the replicas of an earlier, higher load indefinitely.
-    allowed = min(wanted, upper_limit, max(justified, steady))
+    # `allowed` goes into `history.highs`, whose maximum acts as the recommendation during the scale-down
+    # window. If it exceeded `upper_limit`, pods could still be added after the load has dropped. If spikes
+    # raised it above `spike_limit`, recurring spikes would keep an earlier, higher replica count forever.
+    allowed = min(wanted, upper_limit, max(spike_limit, steady))
     history = history.with_recommendation(wanted, allowed, sustained, now_ns, may_be_low=may_be_low)
     return BehaviorResult(replicas, able, limited, history)
 

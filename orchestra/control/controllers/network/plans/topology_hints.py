@@ -1,6 +1,6 @@
 """Topology aware routing: gives each zone a share of a Service's endpoints that fits its share of the CPUs.
 
-`plans.endpoint_slices` calls these pure functions for a Service whose annotation
+The EndpointSlice controller uses this module for a Service whose annotation
 `service.kubernetes.io/topology-mode` is `Auto`. Each ready endpoint gets a hint for one zone, and the nodes
 of a zone use only the endpoints with that zone's hint. Traffic is assumed to come from each zone in
 proportion to its CPUs. A zone with too many endpoints *lends* some: their hints name another zone.
@@ -35,8 +35,8 @@ def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
     if any(label in labels for label in _CONTROL_PLANE_LABELS):
         return None
     # `string` is the text of the Quantity, such as "3500m".
-    cpu = amount_of("cpu", allocatable["cpu"].string) if "cpu" in allocatable else 0
-    return labels.get(ZONE_LABEL, ""), cpu
+    millicores = amount_of("cpu", allocatable["cpu"].string) if "cpu" in allocatable else 0
+    return labels.get(ZONE_LABEL, ""), millicores
 
 
 def cpu_by_zone(capacities: Iterable[tuple[str, int]]) -> dict[str, int] | None:
@@ -50,7 +50,7 @@ def cpu_by_zone(capacities: Iterable[tuple[str, int]]) -> dict[str, int] | None:
 
 
 def add_hints(endpoints: Sequence[discovery.Endpoint], zone_cpus: Mapping[str, int] | None) -> Steps[str]:
-    """Sets the zone hints of the ready endpoints in place. All endpoints have one Service and IP family.
+    """Sets the zone hints of the ready endpoints in place. Pass the endpoints of one Service and IP family.
 
     This is a generator (`Steps`) that yields between batches, so that its caller can let other tasks run. It
     returns "", or the reason why no hints can be set. Without hints, every node uses all endpoints.
@@ -97,7 +97,7 @@ def _loans(
         borrower = min(surplus, key=surplus.__getitem__)
         spare = surplus[lender]
         lacking = -surplus[borrower]
-        # Lending causes traffic between zones, so it must bring both zones clearly nearer their shares.
+        # Lending causes traffic between zones, so stop once the imbalance is only a fraction of an endpoint.
         if min(spare, lacking) < 0.5 or max(spare, lacking) < 1:
             return loans
         loans.setdefault(lender, []).append(borrower)

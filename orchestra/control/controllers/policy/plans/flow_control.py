@@ -34,7 +34,8 @@ def _auto_update(obj: ApiObject) -> bool | None:
 def is_outdated_default(obj: ApiObject) -> bool:
     """Whether to delete an object that is not among the defaults of this Orchestra release.
 
-    If its annotation AUTO_UPDATE is true, it is taken for a leftover default of another release, and deleted.
+    If its annotation AUTO_UPDATE is true, no user has created it or taken it over. So it must be a default of
+    another release, and is deleted.
     """
     return bool(_auto_update(obj))
 
@@ -42,7 +43,8 @@ def is_outdated_default(obj: ApiObject) -> bool:
 def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> ObjectWithSpec | None:
     """Returns a corrected copy of a stored default object, or None if it needs no correction.
 
-    The control plane owns a suggested object without a valid annotation if its spec was never changed.
+    If a suggested object has no valid AUTO_UPDATE annotation, the control plane owns it only if nobody has
+    changed its spec, so that its generation is still 1.
     """
     annotated = _auto_update(stored)
     if stored.metadata.name in MANDATORY:
@@ -56,7 +58,7 @@ def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> Object
         wanted.metadata.annotations[AUTO_UPDATE] = str(is_auto_updated).lower()
     # Users may set the concurrency shares of the exempt level, so its spec is never reset.
     is_exempt = isinstance(stored, flowcontrol.PriorityLevelConfiguration) and stored.spec.type == "Exempt"
-    # `same` compares two messages semantically, as Kubernetes would.
+    # `same` is like `==`, but an unset field equals its zero value wherever it does in Kubernetes' Go types.
     if is_auto_updated and not is_exempt and not same(stored.spec, default.spec):
         wanted.spec.CopyFrom(default.spec)
     return None if wanted == stored else wanted
