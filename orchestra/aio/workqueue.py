@@ -54,12 +54,11 @@ class WorkQueue(Generic[K]):
         return len(self._ready) + len(self._backlog)
 
     def pause(self) -> None:
-        """Makes `add()` put keys into a low-priority backlog. The next call of `get()` ends the pause.
+        """Makes `add()` put keys into a low-priority backlog, until a worker first calls `get()`.
 
-        This is for a standby control plane server, which watches objects but runs no workers. The leading
-        server reconciles the same changes, so when the standby takes over, most keys in the backlog need no
-        work. Keys that are added after the pause therefore overtake the backlog, which is served newest
-        first.
+        A standby control plane server calls this. It watches objects and queues their keys, but starts its
+        workers only when it becomes the leader. By then, the previous leader has already reconciled most of
+        those keys. So `get()` prefers keys that are added later, and takes the backlog's newest key first.
         """
         self._is_paused = True
 
@@ -122,7 +121,7 @@ class WorkQueue(Generic[K]):
     async def get(self) -> K:
         """Waits for the next key and returns it. Call `done()` after processing it.
 
-        Raises: MailboxClosed once the queue is closed. The error is borrowed from `Mailbox`, a FIFO queue.
+        Raises: MailboxClosed once this queue is closed.
         """
         self._is_paused = False
         while not self._ready and not self._backlog:

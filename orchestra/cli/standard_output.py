@@ -1,6 +1,6 @@
 """Writes the command line's text and bytes to standard output, with clear errors if that fails.
 
-A closed pipe raises BrokenPipeError on every system, and other failures, such as a full disk, OrchestraError.
+A closed pipe raises BrokenPipeError, even on Windows. Other failures (a full disk, say) raise OrchestraError.
 """
 
 import errno

@@ -1,8 +1,8 @@
 """Encodes and decodes ARP and NDP messages as payloads of Ethernet frames. This module does no I/O.
 
 Nodes use it to announce LoadBalancer addresses, and the control plane's servers to announce the virtual IP
-that they share. All addresses are packed bytes: 4 for IPv4, which uses ARP, 16 for IPv6, which uses NDP, and
-6 for a MAC address.
+that they share. Addresses are `bytes`: an IPv4 address (ARP) is 4 bytes long, an IPv6 address (NDP) 16, and a
+MAC address 6.
 
 The byte offsets in the code are those of these formats:
 
@@ -75,6 +75,7 @@ def decode_query(ether_type: int, payload: bytes, mac: bytes) -> AddressQuery | 
     length = int.from_bytes(payload[4:6])
     message = payload[40 : 40 + length]
     if (
+        # Truncated, or shorter than the 24 bytes that an NDP message has before its options.
         len(message) < max(length, 24)
         # A hop limit of 255 proves that no router has forwarded the packet.
         or (payload[6], payload[7], message[0], message[1]) != (ICMPV6, 255, SOLICITATION, 0)
@@ -144,8 +145,9 @@ def _icmpv6_packet(source: bytes, destination: bytes, message: bytearray) -> byt
 
 
 def _checksum(addresses: bytes, message: bytes) -> int:
-    """Returns the checksum of an ICMPv6 message of even length, or 0 if the message has a valid checksum.
+    """Computes the checksum over an ICMPv6 message of even length, including its checksum field.
 
+    If that field is zero, the result is the value to put there. If it is correct already, the result is 0.
     `addresses` is the packet's source address followed by its destination address.
     """
     return checksum(addresses + struct.pack("!II", len(message), ICMPV6) + message)

@@ -4,7 +4,7 @@ From the top layer to the bottom:
 
     informer/, events    watch-driven caches of objects, and the recorder of Kubernetes Events
     objects/             Kubernetes' API semantics, as transactions on a `Store`
-    replication/         a member of the masters' Raft group, which provides a `Store`
+    replication/         a `Store` that Raft replicates among the control plane servers
     kv/                  `Store`, an etcd-like key-value interface, and its implementations
     persistence/         the write-ahead log and the snapshot files
     raft/, mvcc/         consensus and the multi-version key-value state machine, both without I/O

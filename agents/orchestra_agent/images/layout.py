@@ -1,6 +1,6 @@
 """The directory layout of the node's image store, DATA_DIR/images, and its crash safety.
 
-The agent (`store.py`) and its child process for pulls (`puller`) both use it.
+Both the node agent (in `store.py`) and the child process in which it pulls images use this module.
 
 A folder, such as an unpacked layer, is built in staging/ and then *published*: it gets a file with the
 kernel's boot id, and is renamed into place. The data is synced to disk only later, so that no pod waits for
@@ -37,7 +37,7 @@ class ImageStoreLayout:
         self.records = root / "records"
         # A folder for each image that was flattened: all its layers merged into one tree of hard links.
         self.flat = root / "flat"
-        # The compressed layers that are served to other nodes.
+        # Compressed layers, which other nodes can download from this node instead of from a registry.
         self.blobs = root / "blobs/sha256"
         # Unfinished downloads.
         self.partial = root / "partial"
@@ -74,8 +74,9 @@ class ImageStoreLayout:
         The files of such images would have the wrong owners. `maps` is "" for an agent without a user
         namespace. Returns whether anything was discarded. Raises: OSError.
 
-        A store from release 0.4.0 is left as it is. All its files have one owner, and an agent that finds
-        such a store does not map the further ids from /etc/subuid and /etc/subgid, so that owner stays valid.
+        A store with images from release 0.4.0 is left as it is. That release unpacked all files with the
+        agent's own user as their owner. An agent that finds such images keeps running as that release did,
+        without the subordinate ids of /etc/subuid and /etc/subgid, so they need not be unpacked again.
         """
         file = self.root / _ID_MAPS_FILE
         if self.has_images_without_id_maps or (file.is_file() and file.read_text(errors="replace") == maps):
@@ -140,7 +141,7 @@ class ImageStoreLayout:
                 if not path.is_dir():
                     path.unlink()
                     continue
-                # Deleting this file first frees a block, which the rename may need on a full disk.
+                # On a full disk, the rename may lack space for its directory entry. So free some space first.
                 (path / _BOOT_ID_FILE).unlink(missing_ok=True)
                 self.trash.mkdir(exist_ok=True)
                 path.rename(self.trash / os.urandom(8).hex())

@@ -25,7 +25,7 @@ class FolderWatch:
     def __init__(self, folder: Path, changed: Callable[[], None], *, writes: bool = False) -> None:
         """Begins to call `changed` when the folder's entries change.
 
-        A file that is written counts as changed when it is closed, or with `writes` after each write.
+        Closing a file after writing to it counts as a change. If `writes` is true, so does every write.
 
         Raises: OSError, as when too many folders are watched.
         """

@@ -30,9 +30,8 @@ from orchestra.store.objects.admission.attributes import ObjectType
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
-# The lifetime of a token that is mounted in a pod. As in Kubernetes, the file is replaced long before the
-# token expires. The long lifetime helps programs that read the file only once, and keeps the token valid if a
-# master's clock jumps ahead. Deleting the pod still invalidates the token.
+# The lifetime of a token that is mounted in a pod. As in Kubernetes, the file gets a new token long before
+# the old one expires, but some programs read it only once. Deleting the pod invalidates the token early.
 MOUNTED_SECONDS: Final = 365 * 86400
 # The kinds that a token can be bound to.
 BOUND_KINDS: Final = (POD, SECRET, NODE)
@@ -80,8 +79,9 @@ async def admit_token_request(
     metadata = request.metadata
     metadata.namespace = metadata.namespace or namespace
     metadata.name = metadata.name or account
-    # `trusts_cache` skips refreshing the cached webhook and policy configurations if none of them matches.
-    # That is safe for a node: it calls the leader, whose cache is no older than the scheduling of the pod.
+    # With `trusts_cache`, the request is admitted at once if no cached webhook or policy matches it, without
+    # checking that the cache is current. A node calls the leader, whose cache has at least the webhooks and
+    # policies that existed when the node's pod was scheduled. That is recent enough.
     is_node = bool(CALLER.get().user.node)
     reviewed: authentication.TokenRequest = await objects.review_dispatcher.review_subresource(
         SERVICE_ACCOUNT, "token", namespace, account, _TOKEN_REQUEST, request,
@@ -107,11 +107,10 @@ def signed_token(
     """
     keys = gate.keys
     now = gate.credential_cache.now_seconds()
-    # The signing key is the newest one.
-    # A token signing key has the ID of the certificate authority that it was created with.
-    key = keys.trust.authorities[-1].id
+    # Each certificate authority is created together with a token signing key of the same ID. Use the newest.
+    key_id = keys.trust.authorities[-1].id
     claims = Claims(
-        key=key,
+        key=key_id,
         namespace=account.metadata.namespace,
         account=account.metadata.name,
         account_uid=account.metadata.uid,
@@ -131,21 +130,23 @@ def signed_token(
             claims = claims._replace(secret=name, secret_uid=uid)
         else:
             claims = claims._replace(node=name, node_uid=uid)
-    return sign(claims, keys.keyring.token_keys[key]), claims
+    return sign(claims, keys.keyring.token_keys[key_id]), claims
 
 
 def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -> PodTokenSigner:
-    """Returns a function that signs the first automounted token of each new pod on the calling node.
+    """Returns a function that signs the initial ServiceAccount token for a new pod of the calling node.
 
     The leader sends that token along with the pod, which saves the agent a CreateToken call. The function
-    returns b"" if the token would need a store read, a wait or a webhook, and the agent then makes the call.
+    must not block, so it returns b"" if it lacks a cached object or the keys, or if admission must review the
+    request. The agent then calls CreateToken.
     """
     caller = CALLER.get()
     node = caller.user.node
     # This is the user system:node:NAME, against which admission rules are matched.
     author = authors.node_author(caller.user.node)
-    # The token records the ID of the node's credential. An agent that reaches the leader through another
-    # master has no `caller.credential`, so the ID is looked up by node name, which must give exactly one.
+    # The token records the ID of the node's credential. `caller.credential` is that ID, or empty if another
+    # master has relayed the agent's call. It is then looked up by the node's name. If the node has several
+    # credentials, it is unknown which one the agent has used, so no token is signed here.
     holders = (caller.credential,) if caller.credential else gate.credential_cache.by_node.get(node, ())
     if not node or len(holders) != 1:
         return no_token

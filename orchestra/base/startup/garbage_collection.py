@@ -17,7 +17,7 @@ def pause_collections() -> None:
 
 
 def resume_collections() -> None:
-    """Switches the collector on again after `pause_collections`. It will skip all objects that exist now."""
+    """Switches the collector on again after `pause_collections`. It never scans objects that exist by now."""
     if not gc.isenabled():
         gc.freeze()
         gc.enable()

@@ -1,7 +1,7 @@
 """Reads and watches the workload of an evicted pod, to see when the pod has been replaced.
 
 `orchestra drain` uses it, and so does `orchestra rebalance`, which evicts pods that would now be scheduled on
-a better node. A `Workload` is a snapshot of a controller, such as a ReplicaSet, and its pods.
+a better node. A `Workload` holds a controller object, such as a ReplicaSet, and its pods, as they were read.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ UNANSWERED_MAX: Final = 3
 
 
 class WorkloadReader:
-    """Reads one controller and its pods. `owner` identifies the controller, and `kind` is its kind."""
+    """Reads one controller object and its pods. `owner` has that object's namespace, name and uid."""
 
     def __init__(self, client: Client, kind: Kind[Any], owner: PodOwner) -> None:
         self._client = client
@@ -49,7 +49,7 @@ class WorkloadReader:
         return Workload(owner, pods.items)
 
     async def until(self, holds: Callable[[Workload], bool]) -> Workload | None:
-        """Waits until `holds` is true, or the controller is gone."""
+        """Waits until `holds(workload)` is true, and returns the workload. None if the controller is gone."""
         unanswered = 0
         while True:
             try:

@@ -1,8 +1,8 @@
 """Creates and starts all controllers, like kube-controller-manager's main function.
 
-A *master* is a control plane server, and an *agent* is a node's daemon, like the kubelet. The master that is
-the Raft leader creates one `ControllerGroup`, in `orchestra.master.control_plane`. To add a controller, write
-a reconciler and add a `Controller(name, reconciler, number of workers)` to the list below.
+A *master* is a control plane server, and an *agent* is a node's daemon, like the kubelet. Each master creates
+a `ControllerGroup`, in `orchestra.master.control_plane`, but only the elected leader starts it. To add a
+controller, write a reconciler and add a `Controller(name, reconciler, number of workers)` to the list below.
 """
 
 from collections.abc import Callable
@@ -81,9 +81,9 @@ class ControllerGroup:
         settings: None for the defaults.
         api_endpoints: provides the masters' addresses for the `kubernetes` Service.
         authority: the cluster's certificate authority.
-        run_commands: makes agents run the commands that copy volumes between nodes.
-        why_unplaced: takes pods to place, a node, and the pods that are on it already. It returns the
-            scheduler's reason why the pods to place do not fit there, or "" if they fit.
+        run_commands: makes agents copy a volume's files. Orchestra can move local volumes between nodes.
+        why_unplaced: checks whether pods could follow their volume to another node. It is called as
+            `(pods, node, pods already there)`, and returns why they do not fit, or "" if they do.
 
     `api_endpoints`, `authority` and `run_commands` are None if no API is served. The controllers that need
     them are then left out.
@@ -120,8 +120,8 @@ class ControllerGroup:
             informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng)
         )
         self.service_use = ServiceUse(self.scale_to_zero_index)
-        # Returns the minimum time between two reconciles of one object. It is 0 unless very many pods are
-        # changing, as in a large rollout.
+        # A `Controller` that gets this function calls it for the minimum time between two reconciles of one
+        # object. That time is 0 unless very many pods are changing, as in a large rollout.
         burst_cooldown_ns = context.bursts.cooldown_ns
         self.controllers: tuple[AnyController, ...] = (
             # A lost node (one whose agent has disconnected) needs two consecutive writes, for its condition
@@ -129,7 +129,8 @@ class ControllerGroup:
             Controller("node-lifecycle", self.nodes, 4 * workers),
             # `evictions` is the reconciler that deletes the pods of tainted nodes.
             Controller("taint-eviction", self.nodes.evictions, workers),
-            # When many nodes are lost at once, `cut_off` lists them. Their pods then count as not serving.
+            # `cut_off` is a set of node names, which is filled when many nodes are lost at once. This
+            # controller treats their pods as not ready, without waiting for each pod's status to be updated.
             Controller(
                 "endpointslice",
                 EndpointSlicesReconciler(context, self.scale_to_zero_index, self.nodes.cut_off),
@@ -142,7 +143,8 @@ class ControllerGroup:
             # Assigns addresses from a configured pool to Services of type LoadBalancer.
             Controller("load-balancer", LoadBalancersReconciler(context), 2),
             Controller("daemonset", DaemonSetReconciler(context), workers),
-            # Thousands of ReplicaSets may each lack a pod or two, and a worker waits for each Raft commit.
+            # Thousands of ReplicaSets may need new pods at once. Workers mostly wait for the store to commit
+            # their writes, so more workers create more pods per second.
             Controller(
                 "replicaset", ReplicasReconciler(context, REPLICA_SET), 4 * workers, burst_cooldown_ns
             ),
@@ -150,12 +152,14 @@ class ControllerGroup:
             Controller("statefulset", StatefulSetReconciler(context), workers),
             Controller("deployment", DeploymentReconciler(context), workers, burst_cooldown_ns),
             Controller("job", JobsReconciler(context), workers),
-            # Removes the Job tracking finalizer from pods that no Job will ever count.
+            # Removes the Job tracking finalizer from pods whose Job is gone, finished or no longer the owner.
             Controller("job-stray-pods", StrayPodsReconciler(context), workers),
             Controller("ttl-after-finished", ExpiredJobsReconciler(context), 2),
             Controller("cronjob", CronJobsReconciler(context), workers),
             Controller("garbage-collector", garbage_collector, workers),
             Controller("crd-naming", DefinitionsReconciler(context), workers),
+            # Finalizes deleted CRDs. `has_work_for(kind)` is true while the garbage collector may still have
+            # to delete or orphan the dependents of objects of that kind.
             Controller("crd-finalizer", CleanupReconciler(context, garbage_collector.has_work_for), workers),
             Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
             Controller("persistentvolume", BinderReconciler(context), workers),

@@ -1,20 +1,21 @@
-"""The node autoscaler's control loop, which runs on the leading master. See docs/nodes-by-demand.md.
+"""The node autoscaler's control loop. See docs/nodes-by-demand.md.
 
-Each *round* makes a plan with `plan.fill_plan`, and carries it out: it cordons nodes, evicts pods, deletes
-Nodes, and runs the *provider*, the administrator's program that starts and stops machines.
+It runs on the master (control plane server) that is the elected leader. Each *round* makes a plan with
+`plan.fill_plan`, and carries it out: it cordons nodes, evicts pods, deletes Nodes, and runs the *provider*,
+the administrator's program that starts and stops machines.
 
 A *shape* is a kind of node that the provider offers, like a node group of Kubernetes' cluster-autoscaler. An
 *order* is a request to the provider for more nodes. Each shape has a *record* of its open orders and recent
 failures, which is stored in a ConfigMap. A record's `coming` counts the ordered nodes that cannot run pods
-yet. Its `newcomers` are the ordered nodes that have a Node object but still count as `coming`, and its
-`retry` is the time at which the back-off after a failure ends.
+yet, and its `retry` is the time at which the back-off after a failure ends.
 
-A node that is being removed passes through *stages*, which are stored in an annotation (`state.py`): DRAINING
-(its pods are evicted), REMOVING (the provider has been asked to remove it) and REMOVED (the provider has
-succeeded).
+A node that is being removed ("leaving") passes through *stages*, which are stored in an annotation
+(`state.py`): DRAINING (its pods are evicted), REMOVING (the provider has been asked to remove it) and REMOVED
+(the provider has succeeded).
 
-This controller copies a shape's labels and taints to its nodes, except for *restricted* labels, which only an
-administrator may set. A node declares its own shape, and could otherwise obtain them by naming any shape.
+This controller copies a shape's labels and taints to its nodes. It skips *restricted* labels, which a node
+may not set on itself, such as node-role.kubernetes.io/worker. Otherwise a node could get them anyway, by
+setting its own SHAPE_LABEL to the name of a shape that has them.
 """
 
 import asyncio
@@ -110,7 +111,7 @@ class NodeAutoscaler:
     """Runs a round after each relevant change in the cluster.
 
     Rounds also run periodically while there is an open order, a back-off, or an idle or leaving node.
-    `space` has the nodes' free disk space for volumes. `is_master` returns whether a master runs on a node.
+    `space` tracks the disk space that is left for new volumes. `is_master` tells if a master runs on a node.
     """
 
     def __init__(
@@ -139,11 +140,12 @@ class NodeAutoscaler:
         self._unneeded_since_ns: dict[str, int] = {}
         # By uid of a pod or node: the message of its last explanatory Event, so that it is not repeated.
         self._last_messages: dict[str, str] = {}
-        # The uids of the nodes that have had the Event about their shape's restricted labels.
+        # The uids of the nodes for which the Event LabelsIgnored has been recorded.
         self._unlabeled: set[str] = set()
         # How many plans have been made.
         self._plan_count = 0
-        # One plan examines only some nodes of a large cluster. This many more rounds examine the rest.
+        # How many more rounds must run even if nothing changes. In a large cluster, each plan checks only
+        # some of the nodes for removal, so it takes several rounds to check them all.
         self._rounds_left = 0
         # When the last plan was made, in seconds since the epoch.
         self._planned_at = 0
@@ -206,8 +208,8 @@ class NodeAutoscaler:
         self._explain(plan)
         await asyncio.sleep(_PAUSE_FACTOR * busy_ns / NS_PER_SECOND)
         records = map(self._record_of, self._provider.shapes)
-        # Compare with the plan's time, not with the current time. If a back-off has ended in between, this
-        # plan has ordered no nodes because of it, so another round is needed.
+        # A back-off may have blocked an order in this plan, and have ended since. Testing it at `_planned_at`
+        # instead of now ensures that another round follows and places that order.
         is_waiting = any(each.coming or each.is_backing_off(self._planned_at) for each in records)
         has_leaving_nodes = any(stage_of(node).name for node in self._informer_of(NODE).list())
         return bool(is_waiting or has_leaving_nodes or plan.unneeded or self._rounds_left)
@@ -215,7 +217,7 @@ class NodeAutoscaler:
     async def _catch_up(self) -> None:
         """Confirms that this master leads, and waits until the informers have every earlier write.
 
-        That includes a write that has reported an error, but was applied.
+        Even a write that has raised an error, such as a timeout, may have been committed.
         """
         # This raises Unavailable if another master has become the leader.
         await self._objects.check_guards()
@@ -293,8 +295,8 @@ class NodeAutoscaler:
         record = before.with_arrivals(self._nodes_of(shape))
         await self._write_record(shape, record)
         seconds = self._provider.timeout_seconds
-        # An order sets its deadline `seconds` ahead. If it is more than twice as far away, the clock was
-        # wrong or has been set back, and the order counts as late so that it cannot stay open for too long.
+        # An order is late once its deadline has passed. A deadline is set `seconds` ahead, so one that is far
+        # later than that means that the clock has been set back. Such an order counts as late too.
         is_late = not 0 <= record.deadline - self._now() <= 2 * seconds + 1
         if record.coming and is_late and (self._run is None or self._run.shape is not shape):
             await self._record_failure(
@@ -313,8 +315,8 @@ class NodeAutoscaler:
                 await self._set_stage(node, DRAINING if problem else REMOVED)
                 if problem:
                     self._recorder.record(node, "Warning", "ScaleDownFailed", f"The node stays: {problem}")
-        # Cleared before the write below: if that reports an error but is applied, a retry would subtract the
-        # run's nodes from the order twice.
+        # Forget the run before `_record_failure` subtracts `run.add` from the order. That write may raise
+        # although it was committed, and the next round must not subtract the same nodes again.
         self._run = None
         if problem:
             await self._record_failure(run.shape, run.add, problem)
@@ -345,7 +347,7 @@ class NodeAutoscaler:
             now=self._planned_at,
             shapes=provider.shapes,
             nodes=nodes,
-            # A lazy, synchronous iterator over all cached pods.
+            # An ordinary (not async) iterator over all cached pods.
             pods=informer_of(POD).iterate_sync(),
             timeout_seconds=provider.timeout_seconds,
             records={shape.name: self._record_of(shape) for shape in provider.shapes},
@@ -405,12 +407,12 @@ class NodeAutoscaler:
                 write_log("an eviction was refused", pod=name_of(pod), why=error)
         for shape in self._provider.shapes:
             if self._run is None and plan.add.get(shape.name):
-                await self._start_provider(
-                    shape, plan.add[shape.name], [], plan.triggering_pods.get(shape.name, [])
-                )
+                pods = plan.triggering_pods.get(shape.name, [])
+                await self._start_provider(shape, add=plan.add[shape.name], remove=[], pods=pods)
+        # `plan.drained` has, by shape, the names of the nodes whose drain is complete.
         for shape in self._provider.shapes:
             if self._run is None and plan.drained.get(shape.name):
-                await self._start_provider(shape, 0, plan.drained[shape.name], [])
+                await self._start_provider(shape, add=0, remove=plan.drained[shape.name], pods=[])
 
     async def _start_provider(
         self, shape: NodeShape, add: int, remove: Sequence[str], pods: Sequence[core.Pod]
@@ -427,7 +429,8 @@ class NodeAutoscaler:
         remove = [name for name in remove if await self._begin_removal(name)]
         if not add and not remove:
             return
-        # The ordered nodes that have no Node object yet.
+        # The ordered nodes that have no Node object yet. `newcomers` returns those that have one, but cannot
+        # run pods yet.
         unregistered = max(0, record.coming - len(record.newcomers(nodes)))
         leaving = {name_of(node) for node in nodes if stage_of(node).name in (REMOVING, REMOVED)}.union(
             remove

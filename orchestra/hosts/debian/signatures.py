@@ -1,8 +1,8 @@
 """Verifies the OpenPGP signature of the file InRelease in Debian's package archive.
 
-That file has the hashes by which `archive.py` verifies all further downloads. The check is written in Python,
-because macOS and Windows have no gpgv. It supports only what Debian uses: RSA signatures of version 4 with
-SHA-256 or SHA-512. Source: RFC 4880, sections 4.2, 5.2.3, 5.2.4 and 7.
+That file has the hashes by which all further downloads are verified. The check is written in Python, because
+macOS and Windows have no gpgv. It supports only what Debian uses: RSA signatures of version 4 with SHA-256 or
+SHA-512. Source: RFC 4880, sections 4.2, 5.2.3, 5.2.4 and 7.
 """
 
 import base64
@@ -98,9 +98,10 @@ def _has_signed(key: rsa.RSAPublicKey, packet: bytes, text: bytes) -> bool:
     # The signed part of the packet has a header of six bytes, and then the hashed subpackets.
     hashed_end = 6 + int.from_bytes(packet[4:6])
     unhashed_end = hashed_end + 2 + int.from_bytes(packet[hashed_end : hashed_end + 2])
-    # The RSA signature follows the first two bytes of the hash, and two bytes with its own length in bits.
+    # Skip two fields of two bytes each: a copy of the digest's first bytes, and the signature's bit length.
     signature = packet[unhashed_end + 4 :].rjust(key.key_size // 8, b"\0")
-    signed = text + packet[:hashed_end] + b"\x04\xff" + hashed_end.to_bytes(4)
+    version_4_trailer = b"\x04\xff" + hashed_end.to_bytes(4)
+    signed = text + packet[:hashed_end] + version_4_trailer
     with contextlib.suppress(InvalidSignature):
         key.verify(signature, signed, padding.PKCS1v15(), _HASHES[packet[3]])
         return True

@@ -1,6 +1,6 @@
-"""A client of the OCI distribution protocol, for public registries and for the masters' built-in registry.
+"""A client of the OCI distribution protocol, for external image registries and for Orchestra's own.
 
-Agents (the node daemons) pull with it, the command line pushes, and masters (the control-plane servers) copy
-blobs to each other. Start with `client`, which has the protocol's requests; `session` has the HTTP layer
-below it.
+Orchestra's masters (the control plane servers) have a built-in registry, and use this client to copy blobs to
+each other. Node agents pull with it, and the command line pushes. Start with `client`, which has the
+protocol's requests; `session` has the HTTP layer below it.
 """

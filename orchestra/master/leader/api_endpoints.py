@@ -1,7 +1,7 @@
 """Finds the IP addresses of the masters (API servers), for the endpoints of the Service `kubernetes`.
 
-`assembly.py` gives a `MasterEndpoints` to the controller of that Service, which polls it. A master may
-advertise a host name or listen on a wildcard, but an endpoint needs an IP address.
+The controller of that Service calls a `MasterEndpoints` periodically. A master may advertise a host name or
+listen on a wildcard, but an endpoint needs an IP address.
 """
 
 import asyncio
@@ -27,9 +27,9 @@ _CACHE_SECONDS: Final = 30.0
 class MasterEndpoints:
     """A callable that returns the IP address and the API port of each running master.
 
-    `backend` is the store that the masters share, which also knows their addresses. `own_address` returns
-    this master's HOST:PORT, where HOST is empty if it listens on all addresses. `is_advertised` is true if
-    the user has set that address with --advertise.
+    `backend` provides the addresses of the running masters. `own_address` returns this master's HOST:PORT,
+    where HOST is empty if it listens on all addresses. `is_advertised` is true if the user has set that
+    address with --advertise.
     """
 
     def __init__(
@@ -44,9 +44,10 @@ class MasterEndpoints:
         # Knows the cluster's pod and Service ranges, and this machine's addresses outside of them.
         self._network = network
         self._own_address = own_address
-        # Pods cannot reach a master at 127.0.0.1. So such a master also listens on LOCAL_API_HOST
-        # (127.77.255.1), which pods route to their node, and the result has that address instead. An
-        # advertised 127.0.0.1 is kept: it may be a proxy in front of the master that listens only there.
+        # In a pod, 127.0.0.1 is the pod itself. So a master on 127.0.0.1 also listens on LOCAL_API_HOST
+        # (127.77.255.1), for which Orchestra gives each pod a route to its node. That address becomes the
+        # endpoint, unless the user has chosen 127.0.0.1 with --advertise. The user's address may be that of a
+        # proxy, which would not listen on LOCAL_API_HOST.
         self._substitutes = {} if is_advertised else {"127.0.0.1": LOCAL_API_HOST}
         # For each host: its IP address or "", and the event loop time at which that expires.
         self._resolved: dict[str, tuple[str, float]] = {}

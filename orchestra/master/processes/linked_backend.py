@@ -39,14 +39,14 @@ if TYPE_CHECKING:
 
 # For this many uploads, a process remembers the running SHA-256 of the partial file. The file of any other
 # upload is read again when the upload completes.
-_DRAFTS_MAX: Final = 64
+_PARTIAL_FILES_MAX: Final = 64
 
 
 class LinkedTerm:
-    """A LeaderTerm that the parent has won, and has assigned to this child.
+    """A term: one period in which this master is the leader, and so runs the scheduler and the controllers.
 
-    A term is the period in which this master leads, which means that it runs the scheduler and controllers.
-    `guards` are the comparisons that make the store reject a write after the term has ended.
+    The parent wins the election, and tells this child to run them. `guards` are the comparisons to add to
+    each transaction, so that the store rejects it after the term has ended.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class LinkedElection:
     async def won(self) -> LinkedTerm:
         """Waits until this master leads, and returns the term in which this child may run the controllers.
 
-        The parent never hands out a term twice, so that the store rejects late writes of a crashed child.
+        A restarted child always gets a new term, so the store rejects delayed writes of the crashed child.
         """
         guards, self._is_after_planned_stop = await self._link.call("wait_for_term")
         return LinkedTerm(self._link, guards, self.leadership_uncertain)
@@ -95,7 +95,7 @@ class LinkedElection:
         """Returns whether the term from the last `won` is the first after a graceful stop of all masters.
 
         If so, the nodes were probably shut down too, so one that has not reconnected does not count as
-        crashed. The call changes nothing here: the parent has already cleared its own flag.
+        crashed. Despite its name, this implementation only reads a flag, which the next `won` overwrites.
         """
         return self._is_after_planned_stop
 
@@ -160,8 +160,9 @@ class LinkedAudit(AuditLog):
         extra_fields: Mapping[str, Any],
     ) -> None:
         """Records a call, unless another process of this master has recorded and then forwarded it."""
-        # A forwarded call comes from the master's own user, and impersonates the caller (`effective_user`).
-        if user.name != self._master_user or effective_user == user:
+        # A process forwards a call by authenticating as `_master_user` and impersonating the original caller.
+        is_forwarded = user.name == self._master_user and effective_user != user
+        if not is_forwarded:
             super().record(method, source, user, effective_user, attributes, code, extra_fields)
 
     def add_line(self, line: bytes) -> None:
@@ -176,7 +177,7 @@ class LinkedUploads(Uploads):
         super().__init__(disk)
         self._link = link
         # The partial files of recent uploads, each with its running SHA-256.
-        self._drafts: dict[Path, PartialFile] = {}
+        self._partial_files: dict[Path, PartialFile] = {}
 
     async def begin(self, repository: str) -> str:
         """Opens an upload, and returns its id."""
@@ -189,24 +190,25 @@ class LinkedUploads(Uploads):
         Raises: RegistryApiError.
         """
         # The parent keeps the upload locked until `return_upload`, or until this stream ends.
-        loan = self._link.open_stream("lend_upload", repository, id_)
-        draft = None
+        lock_stream = self._link.open_stream("lend_upload", repository, id_)
+        partial_file = None
         try:
-            path, size = await anext(loan)
-            draft = self._drafts.setdefault(path, PartialFile(path))
-            if len(self._drafts) > _DRAFTS_MAX:
-                del self._drafts[next(iter(self._drafts))]
-            draft.update_size(size)
-            yield draft
+            path, size = await anext(lock_stream)
+            partial_file = self._partial_files.setdefault(path, PartialFile(path))
+            if len(self._partial_files) > _PARTIAL_FILES_MAX:
+                del self._partial_files[next(iter(self._partial_files))]
+            # If another process has appended to the file, this discards the outdated running SHA-256.
+            partial_file.update_size(size)
+            yield partial_file
         except OSError:
             await self.end(id_)
             raise
         finally:
             try:
-                if draft is not None:
-                    await self._link.call("return_upload", id_, draft.size)
+                if partial_file is not None:
+                    await self._link.call("return_upload", id_, partial_file.size)
             finally:
-                loan.close()
+                lock_stream.close()
 
     async def end(self, id_: str) -> None:
         """Closes an upload, and deletes its partial file."""
@@ -217,7 +219,7 @@ class LinkedBackend:
     """Implements `StoreBackend`, a master's interface to its store, by forwarding to the parent.
 
     The parent also runs the store's background tasks. `store` is a `LinkedStore`, this child's stand-in for
-    the parent's store. `gate` is the master's access control.
+    the parent's store. `gate` authenticates and authorizes API requests.
     """
 
     def __init__(self, link: ProcessLink, store: Store, gate: Gate, state: MasterState) -> None:
@@ -266,7 +268,7 @@ class LinkedBackend:
         """Does nothing: the parent publishes the master's addresses."""
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Does nothing: the parent watches the other masters, and takes the backups."""
+        """Does nothing: the parent starts the store's leader-only tasks, such as scheduled backups."""
 
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds nothing: the parent reports the metrics of the store."""
@@ -276,9 +278,9 @@ class LinkedBackend:
         await self._link.lost.wait()
 
     def set_cold(self, cold: bool) -> None:
-        """Tells the parent whether the control plane's caches are still filling ("cold").
+        """Tells the parent whether this master's informer caches are still being filled ("cold").
 
-        The election, which the parent runs, then prefers other masters, which can start leading at once.
+        A cold master could not begin to work at once, so it waits longer than others to start an election.
         """
         self._link.notify("set_cold", cold)
 

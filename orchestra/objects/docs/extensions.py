@@ -1,7 +1,7 @@
 """Field documentation for CustomResourceDefinitions and APIServices.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
-and then a field name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. Each table has the form
+{protobuf message name: {field name: text}}. The field name "" describes the message itself.
 """
 
 DEFINITION_DOCS = {

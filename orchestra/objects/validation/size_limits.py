@@ -2,8 +2,8 @@
 
 Controllers, the scheduler and caches process these items one by one whenever the object changes, and
 meanwhile block the event loop of the control plane server. Kubernetes has no such limits. Ours are several
-times higher than any known workload needs. The object store calls `exceeded_size` only for objects of about
-32 KiB or more, and rejects a write that exceeds a limit as "Request entity too large".
+times higher than any known workload needs. A write that exceeds a limit is rejected with "Request entity too
+large". Objects below about 32 KiB are not checked.
 """
 
 from collections import Counter
@@ -85,13 +85,13 @@ _LIMITS: Final = {
     ("ServiceSpec", "loadBalancerSourceRanges"): _ADDRESSES,
     ("LoadBalancerStatus", "ingress"): _ADDRESSES,
 }
-# Nothing inside these messages is counted. The selectors in a NetworkPolicy's peers are processed in a
-# thread, so they do not block the event loop. A CRD's JSONSchemaProps contains none of the fields above.
+# Nothing inside these messages is counted. A NetworkPolicy's peers need no limit, because the server converts
+# a large policy to rules in a worker thread. A CRD's JSONSchemaProps has none of the fields above.
 _SKIPPED: Final = ("NetworkPolicyPeer", "JSONSchemaProps")
 
 
 def exceeded_size(new: ApiObject, old: ApiObject | None) -> SizeLimit | None:
-    """Returns a limit that a write exceeds, or None. An object already over a limit may keep its size."""
+    """Returns a limit that `new` exceeds, or None. An excess is allowed if `old` had as many such items."""
     exceeded = {limit: count for limit, count in _sizes(new).items() if count > limit.most}
     old_sizes = _sizes(old) if exceeded and old is not None else Counter()
     return next((limit for limit, count in exceeded.items() if count > old_sizes[limit]), None)

@@ -33,12 +33,12 @@ def update_sleep_state(new: "ScalableObject", old: "ScalableObject") -> None:
     """Ends the sleep of a workload if the update sets its replicas or changes its template. Changes `new`.
 
     With an explicit 0, the workload stays at zero and no longer wakes. With a new template it wakes at once,
-    so that the rollout shows whether the template works. The number of replicas then comes from `old`,
-    because `rollout undo` also replaces the annotations.
+    so that the rollout shows whether the template works. It gets the number of replicas that is in ASLEEP on
+    `old`, because an update such as `rollout undo` may have dropped or changed that annotation on `new`.
     """
     annotations = new.metadata.annotations
-    # When a user explicitly asks for 0 replicas, by `scale` or by server-side apply, the store first sets the
-    # annotation to the marker STAYS_DOWN. That value is never stored.
+    # Setting 0 replicas on a sleeping workload leaves its spec unchanged. So the code for the scale
+    # subresource and for server-side apply signals such a request by setting ASLEEP to STAYS_DOWN on `new`.
     if new.spec.replicas or annotations.get(ASLEEP) == STAYS_DOWN or _applies_zero_replicas(new, old):
         annotations.pop(ASLEEP, None)
     elif new.spec.template != old.spec.template:

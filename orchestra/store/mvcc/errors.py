@@ -1,7 +1,7 @@
 """The errors with which the key-value store refuses a request.
 
 They depend only on the request and the replicated state, so every member of the Raft group raises the same
-one. Their messages begin with etcd's wording for the same error.
+one. Their messages begin with etcd's wording for the same error. Leases and alarms are those of etcd's API.
 """
 
 from orchestra.base.errors import OrchestraError
@@ -55,7 +55,7 @@ class EmptyKey(CommandRefused):
 
 
 class KeyNotFound(CommandRefused):
-    """A put with ignore_value or ignore_lease needs an existing key."""
+    """A put asks to keep the key's value (ignore_value) or lease (ignore_lease), but the key is missing."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(f"key not found: {key!r} has no value or lease to keep")
@@ -90,7 +90,7 @@ class Corrupt(CommandRefused):
 
 
 class InvalidCompare(CommandRefused):
-    """A comparison has a number as the operand for a key's value, or bytes for a numeric property."""
+    """A transaction compares a key's value with a number, or its version, revision or lease with bytes."""
 
 
 class DuplicateKey(CommandRefused):

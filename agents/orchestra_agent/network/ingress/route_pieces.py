@@ -1,13 +1,12 @@
 """The node's copy of the routes for its ingress proxy, as the master (the control plane) has sent them.
 
 The master translates Ingresses and Gateway API objects into pieces (`Piece` in `routes_v1.proto`). A piece is
-a front (a listening port), a host name with its rules, or a certificate. `manager.py` uses this module, which
-does no I/O.
+a front (a listening port), a host name with its rules, or a certificate. This module does no I/O.
 
-The agent (the node daemon) keeps a gRPC stream to the master, its "session". Pieces arrive on it in batches
-of updates (`Orders` messages), in which each order adds, replaces or removes one object. A session begins
-with a full list of all objects, and `Orders.synced` marks the batch that completes that list. But a newly
-elected master may still be computing its routes, and then sends the pieces later: see `_is_pending`.
+The node agent keeps a gRPC stream to the master, its "session", and receives batches of updates (`Orders`
+messages) on it. Each update (`Order`) adds, replaces or removes one object, such as a pod or a piece. For a
+piece, `order.object.route` is the serialized `Piece`. A session begins with a full list of all objects, whose
+last batch has `Orders.synced` set. The list of pieces ends there too, unless `_is_pending` is set.
 """
 
 from collections import Counter
@@ -19,7 +18,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import HostKey, ServicePort, host_key, service_ports
 
 # The type of a piece, followed by its name or, for a host, by its HostKey: the front's name, the host name,
-# and whether a wildcard in it matches exactly one DNS label.
+# and whether a `*` in that name stands for one DNS label (as in an Ingress) rather than for any number.
 _Key = tuple[str, str] | tuple[str, str, str, bool]
 
 
@@ -38,8 +37,9 @@ class RoutePieces:
         self._listed: dict[_Key, bytes] | None = None
         # Whether a batch with `Orders.synced` has arrived in this session.
         self.is_synced = False
-        # Whether the master has just taken over from another, and is still computing its routes. It then
-        # sends a placeholder object with `routes_pending`, and removes it once the list is complete.
+        # Whether the master has said that more pieces of the full list will follow after `synced`. A newly
+        # elected master does so while it is still computing its routes, by adding an object that has only
+        # the flag `routes_pending`. After sending all pieces, it removes that object, which ends the list.
         self._is_pending = False
 
     def __bool__(self) -> bool:

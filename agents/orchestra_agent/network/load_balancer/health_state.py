@@ -13,7 +13,8 @@ class ServiceHealth(NamedTuple):
 
     # The Unix time, in seconds, since which the node has been unhealthy; None while it is healthy.
     failing_since: float | None
-    # Whether the node is about to be deleted. /healthz then fails, even if the node is healthy.
+    # Whether the Node has a deletionTimestamp or the taint ToBeDeletedByClusterAutoscaler. /healthz then
+    # fails, so that load balancers send it no new connections.
     is_leaving: bool
     # The proxy mode: "nftables" or "userspace".
     mode: str

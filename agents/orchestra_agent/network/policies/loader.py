@@ -1,8 +1,9 @@
 """The node agent's interface to NetworkPolicy enforcement. It loads the enforcer when the node gets a policy.
 
-The enforcer installs the policies as nftables rules. The rest of the agent reports pods and the master's
-updates here, and calls `enforce` before a pod's first process starts. Until there is a policy, this only
-tracks the pods. The *layout* describes the node's pod network, and is None if there is none.
+The enforcer installs the policies as nftables rules. The rest of the agent reports pods here, passes on the
+updates from the master (the control plane server), and calls `enforce` before a pod's first process starts.
+Until there is a policy, this only tracks the pods. The *layout* describes the node's pod network, and is None
+if there is none.
 
 A `wire.Order` is one update: an object that was added, changed or `removed`. `wire.Orders` is a message with
 several. Its `synced` is set if it completes the initial list of all objects.
@@ -27,14 +28,15 @@ class PolicyLoader:
     """Tracks the node's pods, and passes them and the master's updates to the Enforcer once there is one."""
 
     def __init__(self) -> None:
-        # The creator of this object sets these callbacks before `open`. `save(encode)` queues a write of the
-        # policies to disk, which calls `encode()` for the bytes. `record` records an Event about a pod, and
-        # `changed` is called when `error` has changed.
+        # The creator of this object sets these callbacks before `open`. `save` schedules a write of the
+        # policies to disk; its argument is a function that returns the bytes to write. `record` records an
+        # Event about a pod, and `changed` is called when `error` has changed.
         self.save: Callable[[Callable[[], bytes]], None] = lambda _: None
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
-        # Each pod by uid, with its primary IP address. The address is None until it is known, and "" for a
-        # pod that got no network namespace of its own. Pods with `hostNetwork` are not tracked.
+        # Each pod by uid, with its primary IP address, which is None until it is known. Pods that ask for
+        # `hostNetwork` are not tracked. Orchestra may run other pods in the node's network namespace too, and
+        # their address here is "".
         self._pods: dict[str, tuple[core.Pod, str | None]] = {}
         self._layout: NetworkLayout | None = None
         self._enforcer: Enforcer | None = None
@@ -96,11 +98,11 @@ class PolicyLoader:
             enforcer = await self._load(())
         pods = {each.object.pod.metadata.uid: each for each in updates if each.object.HasField("pod")}
         if enforcer is not None:
-            # The master stops sending the policies of a pod that it has deleted. That pod may still be
-            # running, so it is pinned to the policies that it has now.
+            # When a pod is deleted, the master withdraws its policies, although its processes may still run.
+            # `pin`, below, makes the enforcer keep applying the pod's current policies regardless.
             deleted = {uid for uid, order in pods.items() if order.removed and uid in self._pods}
-            # A snapshot may have the marker `keeps_pods` instead of listing the pods that the agent
-            # already has. Without that marker, the pods that a snapshot does not list have been deleted.
+            # A snapshot can contain a `keeps_pods` object in place of the pods, meaning "keep the pods that
+            # you have". Otherwise it lists all pods, and any that it omits have been deleted.
             if is_snapshot and not any(each.object.keeps_pods for each in updates):
                 deleted |= self._pods.keys() - pods.keys()
             enforcer.pods.pin(uid for uid in deleted if not is_static(self._pods[uid][0]))
@@ -135,9 +137,9 @@ class PolicyLoader:
     async def enforce(self, uid: str, *, was_selected: bool) -> None:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.
 
-        `was_selected` means that policies selected the pod before the agent's restart. If none selects it
-        now, the agent may have stopped before it wrote them to disk. The pod must not start unprotected, so
-        this then raises until a master has sent all policies again.
+        `was_selected` means that a policy selected the pod before the agent's restart. If none selects it
+        now, that policy may be missing from the copy on disk. In that case, or if the copy was unreadable,
+        this raises until a master has sent all policies again, so that the pod does not start unprotected.
         """
         if not self._is_synced and (self._is_lost or (was_selected and not self.selects(uid))):
             raise OSError("the pod waits for a master, because the node has lost its network policies")
@@ -163,11 +165,13 @@ class PolicyLoader:
             self._enforcer.set_pod(pod, self._number_of(address))
 
     def _number_of(self, address: str | None) -> int | None:
-        """Returns an address's offset in the pod CIDR, 0 for the node's network, or None if unknown."""
+        """Returns an address's offset in the node's pod CIDR.
+
+        The result is 0 for "" (a pod in the node's network namespace), and None for an unknown address.
+        """
         if address == "":
             return 0
         if address is None or self._layout is None:
             return None
-        # `pod_number_of` returns 0 for an address outside the node's pod CIDR. Here, 0 would mean the node's
-        # network, so such an address counts as unknown.
+        # `pod_number_of` returns 0 for an address outside that CIDR, which counts as unknown.
         return pod_number_of(self._layout, address) or None

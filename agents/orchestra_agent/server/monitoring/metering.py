@@ -1,15 +1,14 @@
 """Answers a master's `Measure` requests about the resource usage of the node and its pods.
 
-Masters send them for the metrics API, the kubelet's monitoring endpoints and the dashboard. The request's
-`detail` selects what to measure, and the other modules of this package measure it:
+This runs in the node agent. Masters (control plane servers) send the requests for the metrics API, the
+kubelet's monitoring endpoints and the dashboard. The request's `detail` selects what to measure:
 
 - RATES: the pods' usage over a recent window.
-- HEALTH: never arrives here. The master answers it itself, if the node agent is connected.
 - TOTALS: the node's counters, and the CPU time, memory and number of processes of each pod and container.
 - COUNTERS: those, and also the cgroups' statistics and the usage of disks and the network.
 - SUMMARY: the rates and all counters.
 - EXPOSITION: the agent's metrics in Prometheus' text format.
-- READINGS: each pod's usage since the previous such request, for the history that the masters keep.
+- READINGS: each pod's usage since the previous such request. The masters store these as a usage history.
 
 A request with `sockets_of` instead asks for the listening sockets of the pods with those uids.
 """
@@ -51,7 +50,8 @@ class PodMeter:
         self._last = UsageSnapshot()
         self._history_meter: HistoryMeter | None = None
         self._lock = asyncio.Lock()
-        # The running `_answer` tasks. They need no limit, because a master merges identical requests.
+        # The running `_answer` tasks, referenced here so that they are not garbage collected. Their number is
+        # not limited, because a master sends one request for all clients that are asking the same question.
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def read(self) -> UsageSnapshot:
@@ -97,7 +97,7 @@ class PodMeter:
                 # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
                 # that contain the cgroups of all pods.
                 add_peaks(report.pods, await self.runtime.cgroup_folders())
-            # These modules are imported on first use, to save memory.
+            # The modules below are imported on first use, so an agent spends no memory on unused ones.
             if request.sockets_of:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 

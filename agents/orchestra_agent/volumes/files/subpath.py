@@ -1,8 +1,10 @@
-"""Creates directories and reads files inside a volume, without ever leaving it, for subPath and fileKeyRef.
+"""Creates directories and reads files inside a volume, without ever leaving it.
+
+This serves a volume mount's `subPath`, and `env[].valueFrom.fileKeyRef`, which reads a variable from a file.
 
 A container may put symlinks in its volume, and replace a directory by a symlink at any time. So a path is
 opened component by component, each relative to the file descriptor of its parent. Symlinks that stay in the
-volume are followed. The error messages lack a subject, because the callers put the path in front of them.
+volume are followed. Callers put the path in front of an error message such as "is not a file".
 """
 
 import contextlib

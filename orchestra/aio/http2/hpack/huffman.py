@@ -1,7 +1,7 @@
 """Decodes the Huffman-coded strings of HPACK, HTTP/2's header compression. Source: RFC 7541 §5.2, appendix B.
 
-The code is canonical, so the code lengths determine all codes. Strings are decoded four bits at a time, with
-a transition table that is filled on demand.
+The code is canonical: codes are assigned in order of length and then of symbol, so the lengths determine
+them. Strings are decoded four bits at a time, with a transition table that is filled on demand.
 """
 
 from typing import Final
@@ -36,11 +36,11 @@ class _Tree:
         # Each node's children for the bits 0 and 1. A positive value is a node's number, a negative value is
         # a leaf, stored as `~symbol`, and 0 means that the child has not been added yet.
         self._children: list[list[int]] = [[0, 0]]
-        code = last = 0
+        code = previous_length = 0
         for symbol in sorted(range(_EOS + 1), key=lambda symbol: (_LENGTHS[symbol], symbol)):
             length = _LENGTHS[symbol]
-            code <<= length - last
-            last = length
+            code <<= length - previous_length
+            previous_length = length
             self._add(code, length, symbol)
             code += 1
         # The transition table, indexed by `node << 4 | bits`. None marks an entry that is not computed yet.

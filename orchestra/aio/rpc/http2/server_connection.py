@@ -52,15 +52,18 @@ class ServerConnection(BaseConnection):
             self.go_away()
 
     def go_away(self) -> None:
-        """Sends GOAWAY, and refuses new calls once the client has read it. Open calls continue."""
-        # `control` handles the frames that concern the whole connection, such as PING and GOAWAY.
+        """Begins a graceful shutdown: refuses new calls once the client has read the GOAWAY frame.
+
+        Open calls continue.
+        """
+        # `control` handles connection-level frames. Its `drain` queues the GOAWAY.
         self.http2.control.drain()
         self.flush_soon()
 
     def on_disconnected(self, why: str) -> None:
         """Cancels all calls of the connection."""
         self.server.connections.pop(self, None)
-        # A stopping server need not wait for this client to read its GOAWAY any more.
+        # Report that this client will start no more calls, which a stopping server waits for.
         self.server.drained(self)
         # Cancel in batches with pauses in between, so that many streams do not block the event loop.
         call_in_batches(self.http2.streams.values(), _cancel_owner)
@@ -77,9 +80,9 @@ class ServerConnection(BaseConnection):
     def _end_unfinished(self) -> None:
         """Expires the incomplete requests that were already open at the last search.
 
-        A request is incomplete while the client has not finished sending it. If it never did, the request
-        would count against the limit of calls forever. Expiring fails a gRPC call, and resets the stream of a
-        rejected request. It does not affect an `Http2Request`, whose handler has its own deadlines.
+        A request is incomplete until the client has finished sending it. Without expiry, a stalled client
+        could use up the server's limit on concurrent calls. Expiring fails a gRPC call, and resets the stream
+        of a rejected request. It does not affect an `Http2Request`, whose handler has its own deadlines.
         """
         streams = self.http2.streams
         for stream in tuple(streams.values()):
@@ -102,7 +105,7 @@ class ServerConnection(BaseConnection):
                     self._begin(stream, grpc_headers.parse_request_headers(value), ended)
                 elif call is not None:
                     # Trailers, which end a request.
-                    call.receive(b"", True)
+                    call.receive(b"", ended=True)
             elif kind == http2.RESET:
                 if call is not None:
                     call.on_cancelled()
@@ -130,8 +133,8 @@ class ServerConnection(BaseConnection):
         """Creates the owner of a new stream. `headers.rejection` is set if the request is not a gRPC call."""
         server = self.server
         if headers.rejection is not None and server.web is not None:
-            # `web` is the server's handler for plain HTTP requests. WEB_KEEPALIVE pings their clients less
-            # often, and waits longer for the answer.
+            # `web` is the server's handler for plain HTTP requests. Clients such as curl can be slow to
+            # answer a ping, so WEB_KEEPALIVE has a longer ping interval and timeout than the gRPC settings.
             self._keepalive = WEB_KEEPALIVE
             stream.owner = request = Http2Request(server, self, stream, headers)
             request.start(server.web, ended)
@@ -155,4 +158,4 @@ class ServerConnection(BaseConnection):
                 self._change_keepalive(call.method.keepalive)
             call.begin()
             if ended:
-                call.receive(b"", True)
+                call.receive(b"", ended=True)

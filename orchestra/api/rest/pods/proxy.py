@@ -1,13 +1,13 @@
 """The REST handlers of `pods/proxy` and `services/proxy`: choose the pod and port, and proxy the request.
 
-The name in the URL path has the form [SCHEME:]NAME[:PORT]. The request travels through the agent on the pod's
-node, so a master needs no network route to pods. `reverse_proxy.py` does the HTTP exchange. `assembly.py`
-registers the handlers, and `nodes/proxy` uses `forward` too.
+The name in the URL path has the form [SCHEME:]NAME[:PORT]. The request travels through the node agent
+(Orchestra's kubelet) of the pod's node, so a master (API server) needs no network route to pods.
+`reverse_proxy.py` does the HTTP exchange. The handler of `nodes/proxy` uses `forward` too.
 
-A Service's workload may be scaled to zero while it is idle ("asleep"). A proxied request then wakes it, and
-waits up to HOLD_SECONDS for a ready pod. `service_may_sleep` recognizes such a Service by an annotation on
-its EndpointSlices. `keep_service_awake` wakes the workload, waits for a ready endpoint, and keeps the
-workload from being scaled to zero until its block ends.
+Unlike Kubernetes, Orchestra can scale a Service's workload to zero while it is idle ("asleep"). A proxied
+request then wakes it, and waits up to HOLD_SECONDS for a ready pod. `service_may_sleep` recognizes such a
+Service by an annotation on its EndpointSlices. `keep_service_awake` wakes the workload, waits for a ready
+endpoint, and keeps the workload from being scaled to zero until its `async with` block ends.
 
 `call.target` is the parsed URL of the API request, whereas a `Target` is the parsed [SCHEME:]NAME[:PORT].
 """
@@ -96,9 +96,9 @@ class ProxyHandlers:
                     await stack.enter_async_context(
                         keep_service_awake(self._pod_streams, namespace, target.name)
                     )
-                    # The scale-to-zero controller marks the endpoints as not ready before it stops the pods.
-                    # If this request arrived in between, wait until it has marked them as ready again.
-                    # `are_connections_held` is true while the workload may sleep and no endpoint is ready.
+                    # The workload may have been just about to sleep, with its endpoints already marked as not
+                    # ready. So poll while `are_connections_held`, which is true if the Service may sleep and
+                    # has no ready endpoint.
                     slices = await self._slices(service)
                     while are_connections_held(slices):
                         await asyncio.sleep(_RETRY_SECONDS)
@@ -124,8 +124,8 @@ class ProxyHandlers:
                 pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
-            # Unlike in Kubernetes, an EndpointSlice may list a host port that the node has mapped to the
-            # container's port. `declared_port` translates it back to the containerPort, for the agent.
+            # Unlike in Kubernetes, the port in an EndpointSlice may be a port of the node that stands in for
+            # the containerPort. The agent needs the containerPort, which `declared_port` returns.
             return await self._to_pod_port(call, target, pod, declared_port(pod, number))
         raise Unavailable(_no_endpoints_message(call))
 
@@ -149,8 +149,9 @@ class ProxyHandlers:
             # Redirect to the path with a trailing slash, which the page's relative links need.
             query = f"?{target.query.raw}" if target.query.raw else ""
             return HttpResponse(301, (("location", f"{prefix}/{query}"),))
-        # Agents are connected only to the leading master, so other masters forward the stream to it. It then
-        # authorizes the user again, for the verb, resource and name in this field.
+        # Only the leader among the masters is connected to the agents, so other masters relay the stream to
+        # it. This field tells the leader to check the user's permission for the `proxy` subresource, instead
+        # of the permission for port forwarding.
         stream_request.port.proxy.CopyFrom(
             streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
         )

@@ -5,8 +5,9 @@
 as `all` or `map` expands; `tree.py` describes the kinds of nodes.
 
 A `CelType` has a `kind`, a `name`, and its type arguments in `params`. It `is_generic` if it is or contains a
-type variable, and its `size` counts the types that it consists of. The kind "opaque" is for a library's types
-without fields, and "type" is the type of a type. An `Issue` is an error's character offset and its message.
+type variable, and its `size` counts the types that it consists of. The kind "opaque" is for types without
+fields, such as `net.IP` and `optional(T)`, and "type" is the type of a type. An `Issue` is an error's
+character offset and its message.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/doc/langdef.md#gradual-type-checking
 """
@@ -32,8 +33,8 @@ from orchestra.objects.cel.types import (
 )
 from orchestra.objects.cel.values import TypeValue, Uint
 
-# Each `map(x, {x: x})` doubles the size of a type. These limit the size of one type, and the total number of
-# inference steps for an expression.
+# The limits on the size of one type, and on the number of inference steps for an expression. Without them, a
+# short chain of `.map(x, {x: x})` would be too costly to check, since each call doubles the size of the type.
 _TYPE_SIZE_MAX: Final = 256
 _STEPS_MAX: Final = 200_000
 
@@ -147,6 +148,7 @@ class _Bindings:
                 return False
             of_type = _more_general(of_type, previous)
         if self._occurs(parameter, of_type):
+            # A circular binding is never stored. An earlier binding stays, and was found compatible above.
             return previous is not None
         self._undo.append((parameter.name, previous))
         self._bound[parameter.name] = of_type
@@ -225,6 +227,7 @@ class _Checker:
         return node.type
 
     def _report_undeclared(self, node: ExprNode) -> CelType:
+        # The wording is that of cel-go. A "container" is a CEL namespace, and is always empty here.
         self.issues.append((node.offset, f"undeclared reference to '{node.name}' (in container '')"))
         return ERROR
 
@@ -259,6 +262,7 @@ class _Checker:
             if field_type is ERROR:
                 self.issues.append((node.offset, f"undefined field '{name}'"))
         elif operand.kind == "parameter":
+            # The operand's type is still unknown, so bind its type variable to dyn.
             self.bindings.unify([DYN], [operand])
         elif operand.kind not in _WILDCARD_KINDS:
             self.issues.append((node.offset, f"type '{operand}' does not support field selection"))
@@ -269,13 +273,13 @@ class _Checker:
         if node.name == "_?._":
             self.check(node.args[1])
             return self._check_field(node, node.args[1].value, optional=True)
-        # The `value` of a call node is whether it is a method call.
-        if node.value:
+        is_method_call = node.value
+        if is_method_call:
             # `sets.contains(a, b)` is parsed as a method of `sets`, but is a function with a dotted name.
             qualified = f"{_dotted_name(node.args[0])}.{node.name}"
             if qualified in FUNCTIONS:
                 node.name = qualified
-                node.value = False
+                node.value = is_method_call = False
                 node.args = node.args[1:]
         argument_types = [self.check(argument) for argument in node.args]
         if node.name in ("_&&_", "_||_"):
@@ -287,7 +291,7 @@ class _Checker:
         matching: list[Overload] = []
         for overload in FUNCTIONS[node.name]:
             overload_result = (
-                self._result_type(overload, argument_types) if overload.is_method == node.value else None
+                self._result_type(overload, argument_types) if overload.is_method == is_method_call else None
             )
             if overload_result is not None:
                 matching.append(overload)
@@ -295,7 +299,7 @@ class _Checker:
         node.overloads = tuple(matching)
         if result is None:
             names = [str(self.bindings.substitute(argument, final=True)) for argument in argument_types]
-            receiver = f"{names.pop(0)}." if node.value else ""
+            receiver = f"{names.pop(0)}." if is_method_call else ""
             message = (
                 f"found no matching overload for '{node.name}' applied to '{receiver}({', '.join(names)})'"
             )
@@ -342,9 +346,9 @@ class _Checker:
 
     def _check_fold(self, node: ExprNode) -> CelType:
         # `node.name` is the name of the accumulator, and `node.value` has the names of the loop's variables.
-        source, start, condition, step, result = node.args
-        range_type = self.check(source)
-        accumulator_type = self.check(start)
+        iterated, initial_value, condition, step, result = node.args
+        range_type = self.check(iterated)
+        accumulator_type = self.check(initial_value)
         if range_type.kind == "list":
             # A loop with one variable gets the item, and a loop with two gets the index and the item.
             variable_types = (INT, *range_type.params)[-len(node.value) :]
@@ -356,7 +360,7 @@ class _Checker:
         else:
             must = "(must be list, map, or dynamic)"
             message = f"expression of type '{range_type}' cannot be range of a comprehension {must}"
-            self.issues.append((source.offset, message))
+            self.issues.append((iterated.offset, message))
             variable_types = (ERROR, ERROR)
         outer = self._locals
         with_accumulator = {**outer, node.name: accumulator_type}

@@ -4,8 +4,8 @@ That directory is on the node's own file system and not in the overlay, because 
 data that an overlay cannot hold, such as podman's layers. It is removed with the container's writable layer.
 
 A `MountSpec` describes one mount: the directory `source` on the node appears at `target` in the container.
-Its `volume` is the volume's top directory, here the same as `source`. A `ProcessConfig` has the container's
-settings.
+Its `volume` differs from `source` only for a subPath mount, which does not occur here. A `ProcessConfig` has
+the container's settings.
 
 Source: containerd's WithVolumes.
 """
@@ -21,7 +21,7 @@ from orchestra_agent.runtime.spawner.filesystem.overlay import remove_upper
 from orchestra_agent.runtime.spawner.filesystem.volume_sources import MountSpec
 from orchestra_agent.runtime.spawner.linux import syscalls
 
-# This replaces `typing.TYPE_CHECKING`, so that the spawner (the containers' parent process) stays small.
+# Importing `typing` for this constant would cost memory in the spawner, the process that starts containers.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
@@ -45,13 +45,13 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
     for number, path in enumerate(config["image_volumes"]):
         folder = f"{upper}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
-        # The container runs an image. (Orchestra can also run containers on the node's root file system.)
+        # `in_image` says that the container's root file system comes from an image (optional in Orchestra).
         mount.in_image = True
-        # If no cgroup restricts the container's devices, nodev makes device files in the volume unusable.
+        # This setting asks for nodev, so that the container cannot open device files that lie in the volume.
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0
         if mount.target not in taken:
             taken.add(mount.target)
-            # A start that failed may have left the folder behind.
+            # A failed start may have left the folder behind. `remove_upper` deletes a directory tree.
             remove_upper(folder)
             os.makedirs(folder, 0o755)
             mounts.append(mount)
