@@ -1,9 +1,9 @@
-"""Adds a virtual IP to one of this machine's interfaces, and announces to the neighbours that it is here.
+"""Adds a virtual IP to one of this machine's interfaces, and announces it to the local network.
 
-The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. One of them is
-elected to hold it by `orchestra/master/virtual_ip.py`, which calls this module. It is a real address of that
-master's machine, so the kernel answers ARP and NDP for it. The address has a short lifetime, so the kernel
-removes it if the master is killed or frozen and stops renewing.
+The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. In
+`orchestra/master/virtual_ip.py`, the masters elect one of themselves, which then adds the address to its own
+machine with this module. So that machine's kernel answers ARP and NDP for it. The address has a short
+lifetime, so the kernel removes it if the master is killed or frozen and stops renewing it.
 """
 
 import asyncio
@@ -68,7 +68,8 @@ class LocalVirtualIp:
             # `is_direct` means that the route has no gateway.
             if hop is None or hop.kind != rtnetlink.UNICAST or not hop.is_direct:
                 return None
-            link = kernel.link(hop.link)
+            interface_index = hop.link
+            link = kernel.link(interface_index)
         return link if link.is_ethernet and link.is_up else None
 
     async def find_other_owner(self, link: Link) -> str:
@@ -111,8 +112,9 @@ class LocalVirtualIp:
     def remove(self) -> None:
         """Removes the address from the machine, if it has the properties that `assign` gives it.
 
-        Those are a /32 or /128 prefix, the flag "deprecated", and a limited lifetime. So an ordinary address
-        of the machine stays, whereas one that an earlier master process has assigned is removed.
+        Those are a /32 or /128 prefix, a limited lifetime, and the kernel's flag "deprecated", which keeps
+        the address from being the source of outgoing connections. So an ordinary address of the machine
+        stays, whereas one that an earlier master process has assigned is removed.
         """
         with Rtnetlink() as kernel:
             kernel.delete_virtual_ip(self.ip)

@@ -6,6 +6,6 @@ what the node agents call. The subpackage `security` has the permissions that ea
 services that manage credentials.
 
 The services are thin adapters. The logic that they share with the REST API is in `orchestra.api.requests` and
-in `ObjectStore`, which admits, validates and stores Kubernetes objects. A handler may return a response as
-`bytes`, which are sent as they are.
+in `ObjectStore`, which admits, validates and stores Kubernetes objects. A service's method may return an
+already serialized protobuf message (`bytes`) in place of a message object.
 """

@@ -1,9 +1,11 @@
 """Forwards gRPC calls from a follower to the leading master, without decoding their messages.
 
-Only the leader has the node agents' sessions (one long stream from each node), so only it can serve logs,
-exec, metrics and the like. A forwarded call impersonates the original caller, whom the context variable
-CALLER holds. A master can run as several processes. Only one of them, called the control plane process, then
-has the sessions, and the master's other processes use this module to forward calls to it.
+A master is a control-plane server. Only the leader has the node agents' sessions (one long stream from each
+node), so only it can serve logs, exec, metrics and the like. A forwarded call impersonates the original
+caller, whom the context variable CALLER holds.
+
+The leader can consist of several processes. The one that has the sessions is called its control plane
+process, and its other processes also use this module, to forward calls to that one.
 """
 
 import asyncio
@@ -23,6 +25,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.calls import CALLER
 from orchestra.store.kv.election import Leader
 
+# How long a client is told to wait before it retries a call that could not be forwarded.
 RETRY_MS: Final = 100
 # A working leader accepts a connection within this time.
 REACH_SECONDS: Final = 1.0
@@ -52,12 +55,16 @@ class Forwarding:
         # The number of calls on each channel. A channel to an earlier leader closes with its last call.
         self._calls: dict[Channel, int] = {}
         self._closed = False
+        # The interval and the timeout of the pings that detect a dead connection.
         self._keepalive = SESSION_KEEPALIVE
         # The copies that `sibling` has made.
         self._siblings: list[Forwarding] = []
 
     def sibling(self, keepalive: Keepalive) -> "Forwarding":
-        """Returns a copy with a connection of its own. Closing this object also closes the copy."""
+        """Returns a second `Forwarding`, for a caller that spreads its streams over several connections.
+
+        It opens its own connection to the leader. Closing this object also closes that one.
+        """
         sibling = copy.copy(self)
         sibling._channel = None
         sibling._calls = {}
@@ -130,9 +137,9 @@ class Forwarding:
 
     @asynccontextmanager
     async def session(self, context: Context, metadata: Metadata = ()) -> AsyncIterator[Call]:
-        """Opens the calling agent's Session stream at the leader, with encoded messages.
+        """Opens a Session stream to the leader, on behalf of the node agent that has called this master.
 
-        It raises like `unary`.
+        The stream's messages are serialized protobuf (`bytes`). It raises like `unary`.
         """
         channel = await self._acquire(context)
         call = channel.stream_stream(_SESSION)(metadata=(*self._metadata(), *metadata))
@@ -191,9 +198,9 @@ class Forwarding:
         if leader is not None and leader.name == self._name:
             address = self.own_control_plane()
             if address:
-                # Forward to the control plane process. The name is empty so that the check
-                # `leader.name == self._name` below does not refuse the call.
-                leader = Leader("", address)
+                # Forward to the control plane process. It gets no name, or it would be mistaken below for
+                # this process.
+                leader = Leader(name="", address=address)
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")
         if leader.name == self._name:
@@ -219,13 +226,13 @@ class Forwarding:
             await channel.close()
 
     async def _raise(self, error: CallError, context: Context | None) -> NoReturn:
-        """Ends the caller's call with the leader's error. Raises: Aborted (by `context.abort`), ApiError."""
-        # An error that the leader itself has sent is passed on unchanged.
+        """Ends the incoming call with an error, by `context.abort` or by raising an ApiError."""
+        # An error that the leader itself has sent, as opposed to a connection error, is passed on unchanged.
         if is_from_orchestra(error):
             if context is None:
                 raise from_call_error(error) from None
             await context.abort(error.code, error.details, error.trailing_metadata)
-        translated = from_call_error(error, self._address)
+        translated = from_call_error(error, target=self._address)
         if isinstance(translated, Unavailable):
             # `error.sent` is false if the leader has certainly not processed the request.
             raise _unavailable(

@@ -1,8 +1,8 @@
 """The flags with which `orchestra master` stores the cluster's state in an external etcd cluster.
 
 The default is the "embedded" store, which the masters (control plane servers) replicate among themselves.
-`master_flags.py` includes these flags. `options` has an attribute with the value of each flag, and
-`given_flags` has the names of the flags that were set explicitly.
+`master_flags.py` includes these flags. In the functions below, `options` is the parsed command line, like an
+`argparse.Namespace`, and `given_flags` has the names of the flags that were set explicitly.
 """
 
 import os
@@ -108,7 +108,7 @@ def _read_key(certificate: str, key: str) -> bytes:
     data = _read("--etcd-keyfile", key)
     if data:
         try:
-            # Without an explicit empty password, OpenSSL would prompt for that of an encrypted key.
+            # Without the empty password, OpenSSL would ask for one on the terminal if the key is encrypted.
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(certificate, key, password="")
         except ssl.SSLError as error:
             raise UsageError(

@@ -47,7 +47,11 @@ async def _record_decision(session: Session, request: ApiObject, verb: str, deci
             f'the request "{request.metadata.name}" is already {earlier_decision.lower()}: {advice}'
         )
     add_condition(
-        request, decision, f"Orchestra{verb.title()}", f"by orchestra certificate {verb}", time.time_ns()
+        request,
+        decision,
+        reason=f"Orchestra{verb.title()}",
+        message=f"by orchestra certificate {verb}",
+        now_ns=time.time_ns(),
     )
     return await session.client.update(request, subresource="approval")
 

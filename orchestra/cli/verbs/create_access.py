@@ -34,7 +34,7 @@ async def _create_object(kind: Kind[Any], session: Session) -> int:
     # `changes.finish` prints the object if --output asks for it.
     changes = ChangePrinter(session)
     obj = kind.new()
-    obj.metadata.name = session.single_argument("NAME")
+    obj.metadata.name = session.single_argument(what="NAME")
     if kind in (ROLE, CLUSTER_ROLE):
         await _fill_role(obj, session)
     elif kind is not SERVICE_ACCOUNT:
@@ -53,7 +53,7 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
         if options.verb or options.resource or paths:
             raise UsageError("--aggregation-rule cannot be used with verbs, resources or URLs")
         cast("rbac.ClusterRole", role).aggregationRule.clusterRoleSelectors.add(
-            matchLabels=parse_key_values(labels, "label")
+            matchLabels=parse_key_values(labels, what="label")
         )
         return
     if not options.verb or not (options.resource or paths):
@@ -63,9 +63,10 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
         name, slash, subresource = word.partition("/")
         # "users" and "groups" are not kinds. They exist only in rules for the verb `impersonate`.
         if "." not in name and name not in ("*", "users", "groups"):
-            # Expands a short name, such as `deploy` to `deployments.apps`. The cluster's custom kinds are
-            # fetched only if no built-in kind has the name.
-            name = (await with_custom_kinds(session, partial(parse_kind, name))).resource
+            # Expands a short name, such as `deploy` to `deployments.apps`. `with_custom_kinds` tries
+            # `parse_kind` with the built-in kinds first, and then also with those of the cluster's CRDs.
+            kind = await with_custom_kinds(session, partial(parse_kind, name))
+            name = kind.resource
         plural, _, group = name.partition(".")
         resources_by_group.setdefault(group, []).append(plural + slash + subresource)
     for group, resources in sorted(resources_by_group.items()):
@@ -102,7 +103,7 @@ def _fill_binding(binding: "RoleBindingLike", session: Session) -> None:
 
 async def _create_token(session: Session) -> int:
     options = session.options
-    name = session.single_argument("SERVICEACCOUNT")
+    name = session.single_argument(what="SERVICEACCOUNT")
     seconds = math.ceil(options.duration)
     pod = options.bound_object_name
     session.print_line(
@@ -166,7 +167,7 @@ ACCESS_COMMANDS = (
     ),
     Command(
         "create token",
-        "Print a new token for a ServiceAccount. To add a machine, see `orchestra token create`.",
+        "Print a new token for a ServiceAccount. For a machine's join token, see `orchestra token create`.",
         "SERVICEACCOUNT [options]",
         (
             Flag("duration", "How long the token is valid. 0 means one hour.", type="duration"),

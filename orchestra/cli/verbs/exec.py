@@ -23,8 +23,8 @@ async def _exec(session: Session) -> int:
     # These are the words after `--`.
     if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
-    # For TYPE/NAME, this picks one pod of that workload or Service. The second result is the named object.
-    pod, _ = await pod_named(session, session.arguments[0])
+    # For TYPE/NAME, this picks one pod of that workload or Service.
+    pod, _named_object = await pod_named(session, session.arguments[0])
     container = container_named(session, pod, options.container)
     if session.blocking_reader is not None:
         exit_code = session.blocking_reader.run_command(
@@ -61,8 +61,9 @@ async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, c
         tty=tty,
         size=terminal_size(stdin_fd),
     )
-    # Copies data in both directions until the command ends. Returns None if no exit code has arrived.
-    return await run_exchange(session, exchange, stdin_fd, tty=tty) or 0
+    # Copies data in both directions until the command ends. The result is None if no exit code has arrived.
+    exit_code = await run_exchange(session, exchange, stdin_fd, tty=tty)
+    return exit_code or 0
 
 
 def _can_run_without_event_loop(session: Session) -> bool:
@@ -90,9 +91,9 @@ COMMANDS = (
         orchestra exec -i web-5d4f8-x2x9p -- sh -c 'cat > notes' < notes
         """,
         _exec,
-        # `takes_command` accepts `-- COMMAND`. A "short read" is any invocation that needs no event loop.
-        # For it, `_exec` gets a session that has a `blocking_reader`.
+        # Accepts `-- COMMAND`.
         takes_command=True,
+        # If this function returns true, `_exec` gets a `session.blocking_reader` and no event loop.
         is_short_read=_can_run_without_event_loop,
     ),
 )

@@ -1,11 +1,14 @@
 """The node autoscaler's planning for scaling down: finds unneeded nodes, and advances their removal. No I/O.
 
 A node is *unneeded* if its *movable* pods (all but DaemonSets' pods and static pods) fit on other nodes of
-the *model*, a simulated cluster. Once it has been so for long enough, it is *overdue*, and passes through
-three *stages*, which are stored in an annotation. It is DRAINING while its pods are evicted, REMOVING once
-the *provider* (the administrator's program) is asked to remove its machine, and REMOVED once that has
-succeeded. A *shape* is a kind of node that the provider offers. `plan.fill_plan` runs this module after
-`scale_up.py`, which has put the number of nodes to order for each shape into the plan's `add`.
+the *model*, a simulated cluster. A node that has been unneeded for long enough is *overdue*, and is removed
+in three *stages*, which are stored in an annotation. It is DRAINING while its pods are evicted, REMOVING once
+the provider is asked to remove its machine, and REMOVED once that has succeeded.
+
+The *provider* is a program that creates and deletes machines. The cluster's administrator supplies it, and
+messages call it "the program". A *shape* is a kind of node that it offers, like a node group of the
+cluster-autoscaler. `plan.fill_plan` runs this module after `scale_up.py`, which has put the number of nodes
+to order for each shape into the plan's `add`.
 
 Source of the annotations, and of the pods that prevent a node's removal: the cluster-autoscaler's FAQ.
 """
@@ -46,8 +49,9 @@ SETTLE_SECONDS: Final = 2
 class ScaleDownPlanner:
     """Moves the pods of removable nodes to other nodes of the model, as far as they fit there together.
 
-    `cluster` is the observed state. Its `owners` are the workloads that control pods, by uid, its `unneeded`
-    has the nodes that the last plan found unneeded, and its `timeout_seconds` limits each stage.
+    `cluster` is the observed state. Its `owners` are the workloads that control pods, by uid, and its
+    `unneeded` has the nodes that the last plan found unneeded. Its `timeout_seconds` is how long a drain, or
+    the provider's removal of a machine, may take.
 
     The decisions go into `plan`: `stages` has each node's new stage with the reason, `evict` the pods to
     evict, `drained` the nodes that the provider may now remove, and `delete` the Node objects to delete.
@@ -57,6 +61,7 @@ class ScaleDownPlanner:
         self._cluster = cluster
         self._model = model
         self._plan = plan
+        # The shapes whose configuration allows scaling down.
         self._shapes = {shape.name: shape for shape in cluster.shapes if shape.removable}
         # By shape: how many ready, uncordoned nodes remain if the plan so far is carried out.
         self._remaining_nodes: Counter[str] = Counter()
@@ -101,11 +106,11 @@ class ScaleDownPlanner:
                 first.append(name)
             else:
                 others.append(name)
-        # `rounds` is the number of successive plans that it takes to examine every node.
+        # `plan_number` grows with each plan, so `rounds` successive plans examine all of `others`.
         self._plan.rounds = max(1, math.ceil(len(others) / CANDIDATES_MAX))
         start = self._cluster.plan_number % self._plan.rounds * CANDIDATES_MAX
-        # Empty nodes come first. Then previously unneeded nodes are preferred, so that successive plans
-        # agree.
+        # Empty nodes come first. Within both groups, the last plan's unneeded nodes come first, so that the
+        # same nodes stay unneeded until they are overdue.
         first.sort(key=lambda name: (bool(count[name]), name not in unneeded))
         return [self._model.nodes[name] for name in first + others[start : start + CANDIDATES_MAX]]
 
@@ -114,7 +119,7 @@ class ScaleDownPlanner:
         name = name_of(node)
         shape = self._shapes[shape_name(node)]
         # `needed` has the nodes to which the model has assigned pending or moved pods. `kept` has the nodes
-        # whose removal the plan already forbids, each with the reason.
+        # that must stay even if they are idle. `scale_up.py` may already have added some.
         if (
             name in self._model.needed
             or name in self._plan.kept
@@ -169,7 +174,7 @@ class ScaleDownPlanner:
         if pods:
             self._is_evicting = True
             # This chooses at most one healthy pod of each workload at a time.
-            evictions, _ = choose_evictions(self._workload, pods)
+            evictions, _reasons_to_wait = choose_evictions(workload_of=self._workload, pods=pods)
             self._plan.evict += evictions
         elif age_seconds >= SETTLE_SECONDS and not self._cluster.record(shape).is_backing_off(
             self._cluster.now
@@ -196,11 +201,12 @@ class ScaleDownPlanner:
         targets = set()
         for pod in pods:
             target = model.choose(pod)
-            # `rejection_reason` is "" if the pod tolerates the cordon and still fits its old node. Evicting
-            # it would be useless, since the scheduler could put it back there.
+            # The pod is stuck if no node takes it, or if it tolerates the cordon and still fits its old node.
+            # In the second case the scheduler could put it back there after an eviction.
             if target is None or not model.rejection_reason(pod, name):
                 for each in pods:
                     model.place(each, name)
+                # Restoring the original Node undoes the cordon.
                 model.view.set_node(node)
                 return pod
             model.place(pod, target)
@@ -253,7 +259,6 @@ class ScaleDownPlanner:
             return ""
         if owner is None:
             return "has no controller"
-        # `is_for_this_scheduler` is also false for a pod that has scheduling gates.
         if not is_for_this_scheduler(pod.spec):
             return "has another scheduler"
         if pod.metadata.namespace == "kube-system" and not self._budgets_of(pod):
@@ -293,9 +298,11 @@ class ScaleDownPlanner:
     def _volumes(self) -> tuple[dict[str, str], Sequence[storage.PersistentVolume]]:
         """The volumes that may prevent a node's removal, in two parts.
 
-        The first maps a node's name to the name of one volume that Orchestra itself stores on that node's
-        disk. The second lists the remaining volumes that have a node affinity. Volumes with the same affinity
-        and the same `_is_local` depend on the same nodes, so only one of them is listed.
+        Orchestra has built-in storage, which keeps a volume on one node's disk and may copy it to others. The
+        first part maps the name of each such node to the name of one of its volumes, for the message.
+
+        The second part lists the other volumes that have a node affinity. Volumes with the same affinity and
+        the same `_is_local` depend on the same nodes, so only one of them is listed.
         """
         volume_by_node = {}
         by_affinity = {}

@@ -2,7 +2,7 @@
 
 `bootstrap.prepare_bootstrap` imports this module only for that flag, because importing Orchestra's API client
 takes time. The new master fetches the cluster's private keys (the "keyring"), and adds itself as a Raft
-learner. `own_member.py` has it promoted later.
+learner. Later, a task in `own_member.py` asks the cluster to promote it to a voter.
 
 `settings.join` has the API addresses of running masters. `settings.peer_advertise` is the address at which
 the other Raft members will reach this one. `MasterKeys` holds this master's copy of the keyring, its own key
@@ -46,9 +46,10 @@ WARN_SECONDS = 2.0
 
 
 async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
-    """Adds this master to a running cluster, as a learner, unless `orchestra member add` has done so.
+    """Adds this master to a running cluster, as a learner.
 
-    Returns the ids and the Raft configuration with which the master's empty store starts.
+    If an administrator has already registered its name with `orchestra member add`, it uses that member.
+    Returns the initial state of the master's store: the cluster's id, its own id, and the Raft members.
     """
     log.info("joining the cluster", masters=",".join(settings.join))
     if not keys.has_keyring:
@@ -64,7 +65,8 @@ async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
     if own is None:
         raise OrchestraError(f"{settings.name} was added to the cluster and removed at once: try again")
     if own.started:
-        # A member of this name has run before. It may have voted, so it must not return with an empty disk.
+        # A member of this name has started before. Raft forbids it to return with an empty disk, because it
+        # would have forgotten its votes.
         raise _name_taken(settings)
     if settings.peer_advertise not in own.peer_addresses:
         raise OrchestraError(
@@ -73,7 +75,12 @@ async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
             "member and add it again"
         )
     log.info("joined the cluster", cluster=answer.cluster, member=own.id, learner=own.learner)
-    return Bootstrap(answer.cluster, int(own.id, 16), settings.name, _configuration(answer))
+    return Bootstrap(
+        cluster_id=answer.cluster,
+        member_id=int(own.id, 16),
+        name=settings.name,
+        configuration=_configuration(answer),
+    )
 
 
 def _name_taken(settings: MasterSettings) -> OrchestraError:
@@ -87,9 +94,12 @@ def _name_taken(settings: MasterSettings) -> OrchestraError:
 async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
     """Fetches the cluster's cryptographic keys and saves them.
 
-    It authenticates with the join string, which the user supplies. That has a token, and the public key of
-    the cluster's certificate authority (`pin`). Without a join string it sends no credentials, which a master
-    accepts only from a process on its own machine that runs as root or as the master's Unix user.
+    It authenticates with the join string, a line that `orchestra token create` prints and the user passes to
+    the new master. It contains a token, and the public key of the cluster's certificate authority (`pin`),
+    with which the other masters' certificates are verified.
+
+    Without a join string it sends no credentials, which a master accepts only from a process on its own
+    machine that runs as root or as the master's Unix user.
     """
     join = settings.join_string
     credentials = Credentials(pinned_authority(join.pin), token=join.token) if join else Credentials()
@@ -102,7 +112,7 @@ async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
                 )
             )
         except NotSupported:
-            # The cluster runs without TLS and authentication ("open"), so this master discards its keys.
+            # The cluster is "open": it runs without TLS and authentication. So the keyring stays empty.
             keys.reset_to_open()
         except AlreadyExists:
             raise _name_taken(settings) from None
@@ -117,7 +127,7 @@ async def _warn_if_slow(client: Client, call: Awaitable[T]) -> T:
         await asyncio.wait((task,), timeout=WARN_SECONDS)
         if not task.done():
             # Report to systemd that the start is complete, so that the machine's boot does not wait.
-            notify.report_ready("waiting for a master to join")
+            notify.report_ready(status="waiting for a master to join")
             log.warning(
                 "no master answers yet: check that these are API addresses of running masters",
                 masters=client.target,
@@ -169,9 +179,9 @@ def _configuration(answer: api.MembersResponse) -> Configuration:
             int(member.id, 16),
             member.name,
             tuple(member.peer_addresses),
-            member.api_address,
-            member.etcd_address,
-            member.started,
+            api_address=member.api_address,
+            etcd_address=member.etcd_address,
+            started=member.started,
             is_learner=member.learner,
             is_voter=not member.learner,
         )

@@ -93,10 +93,12 @@ def ready_endpoints(
 
     A dual-stack pod is listed only once, with its address of the Service's primary IP family.
     """
+    # A targetRef without a namespace refers to the Service's own.
     namespaces = ("", service.metadata.namespace)
     # The key is the pod's name (or else the address) and the port.
     found = dict[tuple[str, int], ServiceEndpoint]()
-    for slice_ in sorted(slices, key=lambda each: [each.addressType] != service.spec.ipFamilies[:1]):
+    primary_family_first = sorted(slices, key=lambda each: [each.addressType] != service.spec.ipFamilies[:1])
+    for slice_ in primary_family_first:
         for port in (each.port for each in slice_.ports if each.name == port_name and each.port):
             for endpoint in slice_.endpoints:
                 if endpoint.addresses and is_usable(endpoint):
@@ -114,9 +116,9 @@ def ready_endpoints(
 def declared_port(pod: core.Pod, slice_port: int) -> int:
     """Translates the port number in an EndpointSlice back to the containerPort that the pod declares.
 
-    The two differ if the node has mapped the container's port to a host port, which the slice then lists.
-    Unlike in Kubernetes, a container's status has `ports` with these mappings. Callers need the containerPort
-    to ask the pod's node to forward a connection to the pod.
+    Unlike in Kubernetes, the two can differ. A node whose pods share its network may assign a container
+    another port than the declared one, and the slice lists the assigned port. Orchestra's extra field `ports`
+    in the container's status has both numbers: the assigned one is `hostPort`.
     """
     statuses = (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
     declared = {port.hostPort: port.containerPort for status in statuses for port in status.ports}

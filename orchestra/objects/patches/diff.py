@@ -5,15 +5,16 @@ The three inputs are `original` (the last applied configuration), `modified` (th
 `current`. The helpers that take `patch` and `key` diff the field named `key`, and add the result to `patch`.
 
 `plain_copy` copies a value without its nulls and patch directives, and `clone` copies it exactly.
-`json_equal` compares JSON values, and `identity` returns a hashable form of one.
+`json_equal` compares JSON values, and `identity` converts a JSON value to a key for a dict or a set.
 
 PATCH, RETAIN_KEYS, SET_ORDER and DELETE_FROM are the directives `$patch`, `$retainKeys`, `$setElementOrder/`
-and `$deleteFromPrimitiveList/`. A `Schema` describes the fields of a message. Each `Field` has its patch
-strategy: `replace` (as a whole), `retain_keys`, `merge_key`, or `merge_set` (for a list of scalars).
+and `$deleteFromPrimitiveList/`. A `Schema` describes the fields of a message. Each `Field` has the `schema`
+of its nested message, and its patch strategy: `replace` (as a whole), `retain_keys`, `merge_key`, or
+`merge_set` (a list of scalars that is merged as a set).
 
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go (CreateThreeWayMergePatch), with two
-differences: the patch has no changes without effect, and a list in which two items have the same merge key
-(two ports of one number) is replaced as a whole instead of being merged wrongly.
+differences. The patch omits entries that would leave the live object unchanged. And a list in which two items
+have the same merge key, such as ports 53/TCP and 53/UDP, is replaced as a whole instead of merged wrongly.
 """
 
 from typing import Any
@@ -76,9 +77,10 @@ def _diff_objects(
 
 
 def _has_no_effect(field: Field | None, wanted: Any, value: Any) -> bool:
-    """Whether setting an absent field to `value`, which is `wanted` without its nulls, would change nothing.
+    """Whether setting an absent field to `value` would change nothing.
 
-    That is the case for an empty list or map, and for an object that holds only nulls.
+    `value` is `wanted` without its nulls. Nothing changes if the field is a list or a map and `value` is
+    empty, or if `wanted` is an object that holds only nulls.
     """
     if not isinstance(value, list | dict) or value:
         return False

@@ -1,10 +1,10 @@
 """The API strategy for Service: its rules for writes, and how it is printed.
 
-A Service is one stable address for a changing set of pods. The base class in `strategy.py` documents each
-attribute and hook of a strategy, and its function `strategy_of` finds this module's `STRATEGY` by that name.
+The base class in `strategy.py` documents each attribute and hook of a strategy. Other code gets this module's
+`STRATEGY` through `strategy.strategy_of`.
 
-NODE_PORT_TYPES are NodePort and LoadBalancer. A Service `is_external` if it has one of these types, or is a
-ClusterIP Service with externalIPs. It `has_health_check` if it needs a healthCheckNodePort.
+NODE_PORT_TYPES are NodePort and LoadBalancer. `is_external(spec)` is true for these types, and for a
+ClusterIP Service with externalIPs. `has_health_check(spec)` is true if it needs a healthCheckNodePort.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -130,6 +130,7 @@ class ServiceStrategy(Strategy[core.Service]):
         The allocated values are the cluster IPs, the IP families, the node ports and healthCheckNodePort.
         Source: Kubernetes' patchAllocatedValues and dropTypeDependentFields.
         """
+        # The cluster IPs and the IP families.
         keep_addresses(new.spec, old.spec)
         _keep_load_balancer(new, old)
         _keep_node_ports(new.spec, old.spec)
@@ -142,7 +143,8 @@ class ServiceStrategy(Strategy[core.Service]):
     def validate_before_defaults(
         self, errors: FieldErrors, obj: core.Service, old: core.Service | None
     ) -> None:
-        errors.not_empty_if_set("spec", obj.spec, "internalTrafficPolicy")
+        # An explicit "" is an error. Only an absent field gets the default.
+        errors.not_empty_if_set(path="spec", message=obj.spec, field="internalTrafficPolicy")
         if obj.spec.type != "ExternalName":
             return
         for field in ("ipFamilies", "ipFamilyPolicy"):
@@ -251,7 +253,7 @@ def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
     """Keeps healthCheckNodePort while it is needed, and clears the fields of a former LoadBalancer."""
     spec = new.spec
     if has_health_check(old.spec) and spec.healthCheckNodePort in (0, old.spec.healthCheckNodePort):
-        copy_field("healthCheckNodePort", spec, old.spec)
+        copy_field("healthCheckNodePort", target=spec, source=old.spec)
         if not has_health_check(spec):
             spec.ClearField("healthCheckNodePort")
     if old.spec.type == "LoadBalancer" and spec.type != "LoadBalancer":
@@ -261,10 +263,10 @@ def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
 
 
 def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    """Keeps the node ports that an update omits.
+    """Keeps the node ports that an update omits, and clears the fields that the new spec cannot have.
 
-    If the update changes the Service so that it cannot have node ports or an externalTrafficPolicy, their old
-    values are cleared. Values that the update itself has changed are left as they are.
+    Those fields are the node ports and externalTrafficPolicy. They are cleared only if they still have their
+    old values. If the update sets a new value there, it stays, and validation checks it.
     """
     had_node_ports = old.type in NODE_PORT_TYPES
     has_node_ports = new.type in NODE_PORT_TYPES
@@ -314,7 +316,8 @@ def endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) ->
         if not endpoint.conditions.HasField("ready") or endpoint.conditions.ready
         for address in endpoint.addresses
     ]
-    # Orchestra's scale-to-zero feature holds new connections until the workload has a ready pod again.
+    # With Orchestra's scale-to-zero feature, an idle workload has no pods ("asleep"). Nodes then delay
+    # ("hold") new connections to its Service until a pod is ready again.
     return (
         "<asleep or waking: connections are held>"
         if are_connections_held(slices)

@@ -27,17 +27,19 @@ _IGNORED_ERRNOS: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSPC,
 def write_attributes(file: int | bytes, attributes: Mapping[bytes, bytes]) -> None:
     """Sets extended attributes on a file descriptor or a path, without following a symbolic link.
 
-    It skips forbidden attributes, and attributes that the file system does not support. A process that may
-    not change the owners of files sets only `user.*` attributes.
+    It skips forbidden attributes, and attributes that the file system does not support. An unprivileged
+    process (not root, or root in a user namespace that maps no other uid) sets only `user.*` attributes.
 
     Raises: OSError.
     """
     for name, value in attributes.items():
         if name.startswith(_FORBIDDEN_PREFIXES) or b"\0" in name:
             continue
-        if not name.startswith(b"user.") and not overlay.can_change_owners():
+        is_privileged_attribute = not name.startswith(b"user.")
+        if is_privileged_attribute and not overlay.can_change_owners():
             continue
         try:
+            # Python rejects `follow_symlinks=False` for a file descriptor.
             os.setxattr(file, name, value, follow_symlinks=isinstance(file, int))
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP and (

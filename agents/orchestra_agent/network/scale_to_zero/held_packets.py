@@ -2,10 +2,10 @@
 
 Such a Service has no pods until a client needs it, so the client's first packets are held while one starts.
 
-The packets themselves wait in a netfilter queue in the kernel until the agent (the node's daemon) gives a
-*verdict* on each: drop it or let it continue. `packet_holder.py` does that, and uses this module to track
-them. A *frontend* (`NatFrontend`) is an IP address, protocol and port of a Service that clients connect to.
-This module does no I/O.
+The packets themselves wait in a netfilter queue in the kernel until the node agent gives a *verdict* on each:
+drop it or let it continue. `packet_holder.py` does that, and uses this module, which does no I/O, to track
+them. A packet expires after HOLD_SECONDS. A `ServiceKey` is a Service's namespace and name. A *frontend*
+(`NatFrontend`) is an IP address, protocol and port of a Service that clients connect to.
 """
 
 from dataclasses import field
@@ -74,8 +74,8 @@ class HeldPackets:
     def add(self, service: ServiceKey, packet: Packet, now: float) -> list[Packet]:
         """Holds a packet if the limits allow it. Returns the packets to drop, which may include this one.
 
-        A retransmitted SYN replaces the earlier one, which the kernel may have dropped meanwhile. It inherits
-        the earlier one's deadline.
+        A retransmitted SYN replaces the earlier SYN of its connection, and inherits its deadline. The newer
+        one is kept because the kernel can drop queued packets by itself, as when their interface goes down.
         """
         queue = self._queues.setdefault(service, _ServiceQueue())
         is_datagram = packet.frontend.protocol == _UDP

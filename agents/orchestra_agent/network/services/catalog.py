@@ -27,7 +27,8 @@ class ServiceCatalog:
         # The reverse index of `_slices`: from a slice's namespace and name to the key of its Service.
         self._service_of_slice: dict[ServiceKey, ServiceKey] = {}
         self._subscribers: list[Callable[[ServiceKey], object]] = []
-        # True while the objects come from this node's disk and no master has confirmed them.
+        # True while the objects come from this node's disk and no master has confirmed them. Their readiness
+        # may be outdated, so subscribers then use a Service's unready endpoints if it has no ready one.
         self.offline = False
 
     def subscribe(self, on_change: Callable[[ServiceKey], object]) -> None:
@@ -53,8 +54,8 @@ class ServiceCatalog:
         return self._slices.get(key, {}).values()
 
     def scales_to_zero(self, key: ServiceKey) -> bool:
-        """Whether a Service's workload scales to zero when idle, whether or not it has pods right now."""
-        # `service_may_sleep` checks for the annotation that marks the slices of such a Service.
+        """Whether a Service's workload uses Orchestra's scale-to-zero feature, even if it has pods now."""
+        # An annotation on the Service's EndpointSlices says so.
         return self.service(key) is not None and service_may_sleep(self.slices(key))
 
     def is_asleep(self, key: ServiceKey) -> bool:
@@ -97,13 +98,13 @@ class ServiceCatalog:
             self._notify(key)
 
     def keep_only(self, services: Collection[ServiceKey], slices: Collection[ServiceKey]) -> None:
-        """Removes all other objects, and clears `offline`. Call it once a master has sent a full list."""
+        """Removes the objects that are not in a master's full list of keys, and clears `offline`."""
         was_offline, self.offline = self.offline, False
         for key in self.service_keys():
             if key not in services:
                 self.remove_service(*key)
             elif was_offline:
-                # With `offline`, subscribers fall back to unready endpoints, so they have to choose again.
+                # Subscribers must choose the Service's endpoints again, since that depends on `offline`.
                 self._notify(key)
         for key in [key for key in self._service_of_slice if key not in slices]:
             self.remove_slice(*key)

@@ -1,9 +1,10 @@
 """Checkpoints: a pod's state as JSON, from which a restarted node agent continues to run the pod.
 
-The pod's worker (`pods/worker.py`) saves a checkpoint before each action, and `pods/managers/recovery.py`
-loads them when the agent starts. They are kept in the memory of the spawner, the process that is the parent
-of all containers and outlives the agent. So they last as long as the containers and cause no disk writes,
-which would wear out an SD card. After a reboot there are none, and `machine_from_status` rebuilds the state.
+The task that runs a pod (`pods/worker.py`) saves a checkpoint before it acts on a change of state, for
+example by starting a container. `pods/managers/recovery.py` loads the checkpoints when the agent starts. They
+are kept in the memory of the spawner, the process that is the parent of all containers and outlives the
+agent. So they last as long as the containers, and cause no disk writes. After a reboot there are none, and
+`machine_from_status` rebuilds the state.
 
 A "plan" is the part of a pod's or a container's spec that the state machine (`PodMachine`) needs, and a
 `BackoffPlan` has the delays of the crash-loop back-off. `Stage` is the step of its lifecycle that a pod is
@@ -43,8 +44,7 @@ _KEY_BY_ATTRIBUTE: Mapping[str, str] = MappingProxyType({
     "probe_forces_restart": "must_restart",
     "resize_condition": "resize",
     "restart_at_ns": "again_at_ns",
-    # The comment "released name" makes the project's linter accept this word, which it otherwise bans.
-    "restart_requested": "anew",  # released name
+    "restart_requested": "anew",  # released name, which must stay although scripts/readability.py bans it
     "run_began_ns": "attempt_ns",
     "sandbox_error": "opening_message",
     "selected_by_policy": "was_selected",
@@ -66,8 +66,8 @@ _ENUMS: Mapping[str, Callable[[str], Enum]] = MappingProxyType({
 def dump(state: PodState, pod: core.Pod, ports: Mapping[str, Sequence[HostPort]]) -> str:
     """Returns a checkpoint of the state, the manifest and the ports. Equal states give equal text.
 
-    `ports` has each container's declared ports, by its name. A HostPort pairs a declared port with the one on
-    which the container really listens.
+    `ports` has each container's ports, by the container's name. Unlike in Kubernetes, the node may assign a
+    container another port than its containerPort, to avoid a conflict. A `HostPort` records both numbers.
     """
     return json.dumps({
         "version": _VERSION,
@@ -191,6 +191,7 @@ def machine_from_status(
     # CLOSED is the stage of a pod that has ended, and is only kept until it is deleted.
     state.stage = Stage.CLOSED if is_finished else Stage.RUNNING
     state.failure = (pod_status.reason, pod_status.message) if is_finished and pod_status.reason else None
+    # No container has survived, so this ends those marked as RUNNING above, with the exit status `lost`.
     machine.mark_containers_lost(now_ns, lost)
     return machine
 

@@ -3,9 +3,9 @@
 `machine.PodMachine` passes each event about a container to this module, and decides in which order the
 containers of a pod start and stop. Nothing here does I/O: transitions change the `ContainerState` and append
 instructions, which the pod's worker (the task that runs the pod) carries out. The table at the end of the
-file lists all transitions. The class `Event` is their input; `RecordEvent` records a Kubernetes Event.
-`ReportStatus` sends the pod's status to the control plane. In `PostStartDone` and `PreStopDone`, `message` is
-the hook's error, or "" if it has succeeded.
+file lists all transitions. An "event" is an input of this machine (the class `Event`), and not a Kubernetes
+Event, which the instruction `RecordEvent` creates. `ReportStatus` sends the pod's status to the control
+plane.
 
 A run is one start of a container; each restart is a new run with the next number. The `plan` of a container
 or a pod holds the settings from its manifest. A `Moment` is the time by the monotonic and the wall clock.
@@ -14,9 +14,9 @@ A container has a `Phase`. In BACKOFF it waits for its next start, and in DONE i
 whole pod is. A graceful stop passes through PRE_STOP (its hook runs), SIGNAL_QUEUED (a sidecar waits for
 other containers to exit) and STOPPING (it has been sent a signal).
 
-A pod has a `Stage`. It is DRAINING after its deletion, while its containers keep running until no node routes
-new connections to it. It is STOPPING while they are stopped, and CLOSING while its sandbox is removed. It is
-RESTARTING while a RestartAllContainers rule kills and restarts all its containers.
+A pod has a `Stage`. Unlike in Kubernetes, a deleted pod is first DRAINING: its containers keep running until
+no node routes new connections to it. It is STOPPING while they are stopped, and CLOSING while its sandbox is
+removed. It is RESTARTING while a RestartAllContainers rule kills and restarts all its containers.
 """
 
 from collections.abc import Callable
@@ -69,6 +69,8 @@ KILLED_CODE = 137
 # The minimum time between the stop signal and SIGKILL, even if hooks or other containers have used up the
 # grace period.
 MIN_GRACE_NS = 2 * NS_PER_SECOND
+# The delay of a retry that should begin at once.
+_IMMEDIATE_RETRY_NS = 1
 # The reason of the kubelet's Event, for each reason why an image is missing.
 _PULL_EVENT_REASONS = {PULL_ERROR: "Failed", NEVER_PULL: "ErrImageNeverPull", INVALID_NAME: "InspectFailed"}
 
@@ -110,11 +112,11 @@ class ContainerMachine:
         container.image = ""
         # The image's stop signal is not known until ImagesReady.
         container.image_signal = 0
-        # A start is blocked if it has failed for lack of an image or of configuration. Its retry keeps
-        # showing why the container waits.
+        # `message` is the status's `waiting.message`. If the last start was blocked (it failed for lack of an
+        # image or of configuration), that error stays in the status during this attempt.
         if not container.start_blocked:
             container.message = ""
-        # An ephemeral container may join the PID namespace of a running target container.
+        # An ephemeral container joins the PID namespace of its targetContainerName, if that is running.
         target = self._pod.container(container.plan.target) if container.plan.target else None
         target_run = f"{target.plan.name}/{target.run}" if target is not None and target.is_running else ""
         self._output.append(StartContainer(container.plan.name, container.run, target_run))
@@ -181,22 +183,22 @@ class ContainerMachine:
                 StartProbes(
                     container.plan.name,
                     container.run,
-                    container.startup_passed,
-                    age_ns,
-                    container.is_stopping,
+                    startup_passed=container.startup_passed,
+                    age_ns=age_ns,
+                    only_readiness=container.is_stopping,
                 )
             )
 
     def _on_post_start_done(self, container: ContainerState, event: PostStartDone, now: Moment) -> None:
         if container.post_start_done:
-            # When the node's daemon itself restarts, it repeats a hook whose outcome it does not know, so two
-            # outcomes can arrive.
+            # Two results can arrive, because a restarted node agent runs an unfinished hook again.
             return
+        # The message is the hook's error, or "" if the hook has succeeded.
         if event.message:
             self._record(
                 container, "Warning", "FailedPostStartHook", f"PostStartHook failed: {event.message}"
             )
-            self.stop(container, now, self._pod.plan.grace_ns, "FailedPostStartHook")
+            self.stop(container, now, self._pod.plan.grace_ns, message="FailedPostStartHook")
         elif self._pod.stage in (Stage.RUNNING, Stage.DRAINING):
             self._finish_post_start(container, now)
         self._output.append(ReportStatus())
@@ -205,8 +207,10 @@ class ContainerMachine:
         if event.reason == PULL_ABANDONED:
             container.pull_backoff_ns = 0
             # The pull was given up because the container's image has changed or the pod is ending, so there
-            # is no reason to back off. A wait of 1 ns means that any retry begins at once.
-            self._retry_blocked_start(container, "ContainerCreating", "", wait_ns=1, now=now)
+            # is no reason to back off.
+            self._retry_blocked_start(
+                container, reason="ContainerCreating", message="", wait_ns=_IMMEDIATE_RETRY_NS, now=now
+            )
             return
         if event.reason in _PULL_EVENT_REASONS:
             self._pull_failed(container, event, now)
@@ -247,6 +251,7 @@ class ContainerMachine:
 
         Nothing has run, so the restart policy does not apply and the restart count does not increase.
         """
+        # Undo the increment in `start`, so that the next attempt reuses this run's number.
         container.run -= 1
         container.reason = reason
         container.message = message
@@ -265,7 +270,7 @@ class ContainerMachine:
             # With any other exit code, the main process survived the OOM kill of a child and exited by
             # itself.
             reason = "OOMKilled"
-        # An exit can arrive before Started does.
+        # The user comes from the exit too, since an exit can arrive before Started does.
         container.user = event.user or container.user
         started_ns = container.started_ns or event.started_ns or event.at_ns
         termination = Termination(
@@ -355,7 +360,10 @@ class ContainerMachine:
     # -- stop --------------------------------------------------------------------------------------------
 
     def _on_restart_requested(self, container: ContainerState, event: RestartRequested, now: Moment) -> None:
-        """Stops the container gracefully. It then restarts at once, regardless of its restart policy."""
+        """Restarts the container to apply a change, such as a new image.
+
+        It stops gracefully, and then starts again at once, regardless of its restart policy.
+        """
         if self._pod.stage is Stage.RUNNING:
             container.restart_requested = True
             self.stop(container, now, self._pod.plan.grace_ns, event.message)
@@ -395,8 +403,8 @@ class ContainerMachine:
     def keeps_readiness(self, container: ContainerState) -> bool:
         """Whether a stopping container stays ready until it exits or fails its readiness probe.
 
-        This is the case while its pod is being deleted, as with the kubelet. A Service that has no other
-        ready pods can then still send connections to the terminating pod.
+        This is the case while its pod is being deleted, as with the kubelet. The pod's endpoint then stays
+        `serving`, so a Service that has no other ready pod can still send connections to it.
         """
         pod = self._pod
         # `failure` is set if the pod as a whole has failed, as by its deadline or an eviction.
@@ -439,6 +447,7 @@ class ContainerMachine:
         self._output.append(SetTimer(Timer.GRACE, container.plan.name, container.run, left_ns))
 
     def _on_pre_stop_done(self, container: ContainerState, event: PreStopDone, now: Moment) -> None:
+        # The message is the hook's error, or "" if the hook has succeeded.
         if event.message:
             self._record(container, "Warning", "FailedPreStopHook", f"PreStopHook failed: {event.message}")
         if self.may_stop(container):

@@ -2,7 +2,7 @@
 
 `pods/sandboxes/sandbox.py` passes them to the container runtime when it creates the pod's sandbox.
 
-Source: the kubelet's managed hosts file, and its handling of dnsPolicy and dnsConfig.
+The contents follow those that the kubelet generates, including its handling of dnsPolicy and dnsConfig.
 """
 
 from collections.abc import Iterable, Sequence
@@ -35,7 +35,8 @@ _STANDARD_ENTRIES = (
 class ClusterDns:
     """The cluster's DNS server and domain, as a pod's resolv.conf names them."""
 
-    # The server's address, or "" if the pod cannot use cluster DNS. It then uses the node's resolvers.
+    # The address of the cluster DNS server, which runs on each node. It is "" if the pod cannot reach cluster
+    # IPs, and the pod then uses the resolvers in the node's resolv.conf.
     address: str
     domain: str
 
@@ -62,14 +63,15 @@ def pod_files(
     if aliases:
         aliases = f"\n# Entries added by HostAliases.\n{aliases}"
     if pod.spec.hostNetwork:
-        # Orchestra can run a container without an image, on the node's own files. If no container has an
-        # image, the pod keeps the node's /etc/hosts unless it has hostAliases.
+        # Unlike in Kubernetes, a container may have no image, and run a program installed on the node. A pod
+        # with only such containers keeps the node's /etc/hosts unless it has hostAliases.
         if any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers)):
             files["/etc/hosts"] = _HOST_NETWORK_HEADER + node_hosts + aliases
         elif aliases:
             files["/etc/hosts"] = node_hosts + aliases
         return files
-    # This is what `hostname` prints in the pod. `qualified_hostname` is "" for a pod without a subdomain.
+    # The host name honors hostnameOverride and setHostnameAsFQDN. The qualified name is "" without a
+    # `spec.subdomain`.
     name = hostname_of(pod, dns.domain)
     if name == pod.spec.hostnameOverride:
         names = [name]
@@ -128,8 +130,8 @@ def _settings_for_policy(pod: core.Pod, node: ResolvConf, dns: ClusterDns) -> Re
     if not dns.address or (pod.spec.hostNetwork and policy != "ClusterFirstWithHostNet"):
         return node
     if policy == "Default":
-        # Resolvers that the pod cannot reach are replaced by the node's cluster DNS server, which forwards to
-        # them. A resolv.conf without a nameserver means 127.0.0.1, so that is replaced too.
+        # Resolvers that the pod cannot reach are replaced by the cluster DNS server, which forwards to them.
+        # A resolv.conf without a nameserver means 127.0.0.1, so that is replaced too.
         servers = [dns.address if _is_node_local(server) else server for server in node.servers]
         return ResolvConf(servers or [dns.address], node.searches, node.options)
     searches = [f"{pod.metadata.namespace}.svc.{dns.domain}", f"svc.{dns.domain}", dns.domain]

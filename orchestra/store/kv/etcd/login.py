@@ -1,6 +1,6 @@
 """Logs in to an external etcd cluster with a user name and password, and keeps the resulting token.
 
-The token is valid at all members of the cluster. Each member expires it a few minutes after its last use.
+The token is valid at all members of the cluster. It expires after a few minutes without use.
 """
 
 import asyncio
@@ -25,7 +25,10 @@ _NEEDS_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
 
 class EtcdLogin:
-    """Holds the user's token, and gets a new one after etcd has rejected it. Does nothing without a user."""
+    """Holds the user's token, and gets a new one after etcd has rejected it.
+
+    If no user name is configured, it never logs in.
+    """
 
     def __init__(self, access: EtcdAccess) -> None:
         # The credentials for the etcd cluster.

@@ -1,14 +1,14 @@
 """Writes containers' output to log files, in the CRI's format.
 
 A record is `2026-01-02T03:04:05.678901234Z stdout F text`, with `P` instead of `F` when the line continues in
-the next record. All lines of one read get the same time, so one `bytes.replace` stamps them all.
+the next record. All lines from one read of a pipe get the same timestamp.
 
 This runs in the spawner, the node's container runtime, which is the parent process of all containers. It
 reads their pipes itself, so a container never waits for the agent (the node daemon, like the kubelet).
 
-At an upgrade, the spawner passes its `Serializable` objects to the new version of its code. `STATE_NAME` is a
-class's name in that saved state, and `STATE_FIELDS` maps attributes to their names there, where these differ.
-`empty` returns an object with default attributes, into which the state is restored.
+To upgrade without stopping containers, the spawner saves the attributes of its `Serializable` objects and
+executes its new version, which restores them into objects from `empty()`. Renamed classes and attributes are
+saved under their old names, which `STATE_NAME` and `STATE_FIELDS` give.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ import time
 
 from orchestra_agent.runtime.spawner.state import Serializable
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
 
 # The most bytes that one read takes from a pipe.
 _READ_BYTES = 1 << 16
+# After a read of fewer bytes the pipe is most likely empty, so another read is not worth its cost.
+_SHORT_READ_BYTES = _READ_BYTES // 16
 # An unfinished line of this many bytes is written as a partial record.
 _LINE_MAX = 1 << 14
 # How often one pipe is read before the event loop serves other pipes.
@@ -170,8 +173,7 @@ class Capture(Serializable):
 
     def __init__(self, fd: int, stream: bytes, log: RotatingLogFile, *, partial_lines: bool = False) -> None:
         self.fd = fd
-        # Whether the start of a line is written before its end has come, so that an attached user sees
-        # prompts.
+        # Whether an unfinished line is logged at once, so that a user of `attach` sees a shell's prompt.
         self._partial_lines = partial_lines
         # b"stdout" or b"stderr".
         self._stream = stream
@@ -196,8 +198,7 @@ class Capture(Serializable):
             if not chunk:
                 return False
             self._write(chunk)
-            # After so short a read the pipe is most likely empty, so another read is not worth its cost.
-            if len(chunk) < _READ_BYTES >> 4:
+            if len(chunk) < _SHORT_READ_BYTES:
                 return True
         return True
 
@@ -232,7 +233,7 @@ class Capture(Serializable):
             self._log.write(b"".join(records))
 
     def write_partial_lines(self) -> None:
-        """Writes the start of a line at once from now on, because a user has attached."""
+        """Logs unfinished lines at once from now on. It is called when a user attaches to the container."""
         self._partial_lines = True
         self._flush()
 

@@ -15,7 +15,8 @@ from orchestra_agent.runtime.spawner.linux import mountinfo
 
 # The controllers of cgroup v1 in which every container gets a cgroup.
 CONTROLLERS = ("memory", "cpu", "cpuacct", "pids", "freezer")
-# A controller of cgroup v1. Only containers that are not privileged have a cgroup there.
+# The controller of cgroup v1 that restricts access to devices. It is not in CONTROLLERS, because privileged
+# containers are not restricted, and so get no cgroup in it.
 DEVICES = "devices"
 # The controllers that enforce resource limits.
 LIMITING = frozenset(("memory", "cpu", "pids"))
@@ -38,7 +39,7 @@ def _read_bytes(path: str) -> bytes:
 
 
 def read(path: str) -> str:
-    """Returns a whole file, or "" if it cannot be read. The kernel returns some files a page at a time."""
+    """Returns the whole text of a file, or "" if it cannot be read."""
     return _read_bytes(path).decode(errors="replace")
 
 
@@ -67,7 +68,7 @@ def write(path: str, text: str) -> None:
 
 
 def write_if_exists(path: str, text: str) -> None:
-    """Like `write`, but does nothing if the file is missing because its controller is. Raises: OSError."""
+    """Like `write`, but ignores a missing file, such as one of a disabled controller. Raises: OSError."""
     with contextlib.suppress(FileNotFoundError):
         write(path, text)
 
@@ -104,10 +105,11 @@ def _remove_tree(path: str, deadline: float) -> None:
 
 
 def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
-    """Yields (controller, mount point, the cgroup mounted there). The controller of cgroup v2 is "".
+    """Yields (controller, mount point, path of the mounted cgroup within its hierarchy) for cgroup mounts.
 
-    The controllers of a v1 hierarchy are among its mount options. By default, only those in CONTROLLERS and
-    DEVICES are yielded. With `every`, all options are yielded, even one like "rw" that is not a controller.
+    For cgroup v2, the controller is "". For v1, only the controllers in CONTROLLERS and DEVICES are yielded,
+    unless `every` is set. The kernel lists v1 controllers among the mount options, so `every` also yields
+    ordinary options such as "rw" as if they were controllers.
     """
     try:
         table = mountinfo.read(f"{proc}/mountinfo")
@@ -137,7 +139,10 @@ def groups_of(proc: str) -> dict[str, str]:
 
 
 def own_groups(proc: str, *, every: bool = False) -> dict[str, tuple[str, str]]:
-    """Returns (mount point, directory of the process's cgroup) by controller ("" for cgroup v2)."""
+    """Returns (mount point, directory of the process's cgroup) by controller ("" for cgroup v2).
+
+    With `every`, the result has all v1 controllers, and not only those in CONTROLLERS and DEVICES.
+    """
     paths = groups_of(proc)
     groups: dict[str, tuple[str, str]] = {}
     for name, point, mounted_group in mounts(proc, every=every):

@@ -1,8 +1,8 @@
 """Generates the seccomp filter for RuntimeDefault, as BPF. It refuses what Docker and containerd refuse.
 
-Most refused system calls have a capability that allows them again. Calls that create namespaces need
-SYS_ADMIN, because in a new user namespace a process has every capability, and reaches much more of the
-kernel.
+Most of these system calls are refused only if the container lacks a certain capability. Calls that create
+namespaces need SYS_ADMIN, because in a new user namespace a process has every capability, and reaches much
+more of the kernel.
 
 Source: seccomp(2), the kernel's asm/unistd.h of each architecture, the container engines' default profile.
 """
@@ -62,8 +62,8 @@ _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # syslog
     (34, {"x86_64": (103,), "i386": (103,), "aarch64": (116,), "arm": (103,)}),
 )  # fmt: skip
-# The calls that are also refused to a container that runs an image, as in containerd's profile. Unlike in
-# Kubernetes, a container may instead run a program that is installed on the node, and then they do not apply.
+# Further calls that containerd's profile refuses. They are refused only to containers that have an image.
+# (Unlike in Kubernetes, a container may have no image, and run a program that is installed on the node.)
 _REFUSED_TO_IMAGES: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # pivot_root swapon swapoff kexec_load kexec_file_load migrate_pages move_pages, and unimplemented calls
     (-1, {
@@ -131,14 +131,15 @@ def _instruction(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
     return struct.pack("=HBBI", code, yes, no, value)
 
 
-# The verdicts, each of which is a piece of program: SECCOMP_RET_ALLOW, and SECCOMP_RET_ERRNO with an errno.
+# A verdict is the BPF code that decides a call. These return SECCOMP_RET_ALLOW, or SECCOMP_RET_ERRNO with an
+# errno.
 _ALLOWED = _instruction(_RETURN, 0x7FFF0000)
 _REFUSED_CALL = _instruction(_RETURN, 0x00050000 | _EPERM)
 _NO_SUCH_CALL = _instruction(_RETURN, 0x00050000 | _ENOSYS)
 # The verdict for clone: refuses it if its flags ask for a new namespace.
 _NO_NAMESPACES = (
     _instruction(_LOAD, _FIRST_ARGUMENT)
-    + _instruction(_ANY_BIT, _NEW_NAMESPACES, 0, 1)
+    + _instruction(_ANY_BIT, _NEW_NAMESPACES, yes=0, no=1)
     + _REFUSED_CALL
     + _ALLOWED
 )
@@ -154,7 +155,7 @@ _PERSONALITIES = (0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 
 def _match_first_argument(values: tuple[int, ...], verdict: bytes, otherwise: bytes) -> bytes:
     """Returns instructions that run `verdict` if a call's first argument is one of the values."""
-    tests = (_instruction(_EQUAL, value, len(values) - index) for index, value in enumerate(values))
+    tests = (_instruction(_EQUAL, value, yes=len(values) - index) for index, value in enumerate(values))
     return _instruction(_LOAD, _FIRST_ARGUMENT) + b"".join(tests) + otherwise + verdict
 
 
@@ -187,6 +188,7 @@ def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
     for number in sorted(verdicts):
         for start, verdict in ((number, verdicts[number]), (number + 1, verdicts.get(number + 1, _ALLOWED))):
             if start > _X32:
+                # The range that starts at _X32 must stay the last, so that it covers all x32 calls.
                 break
             if ranges[-1][0] == start:
                 ranges.pop()
@@ -201,7 +203,8 @@ def _search(ranges: list[tuple[int, bytes]]) -> bytes:
         return ranges[0][1]
     middle = len(ranges) // 2
     below = _search(ranges[:middle])
-    return _instruction(_AT_LEAST, ranges[middle][0], len(below) // 8, 0) + below + _search(ranges[middle:])
+    skip_below = _instruction(_AT_LEAST, ranges[middle][0], yes=len(below) // 8, no=0)
+    return skip_below + below + _search(ranges[middle:])
 
 
 def default_filter(machine: str, capabilities: int, of_image: bool = False) -> bytes:
@@ -214,6 +217,7 @@ def default_filter(machine: str, capabilities: int, of_image: bool = False) -> b
     program = _instruction(_LOAD, _ARCHITECTURE)
     for architecture in _ARCHITECTURES_BY_MACHINE[machine]:
         rules = _rules(architecture, capabilities, of_image)
-        number, *_ = _ARCHITECTURES[architecture]
-        program += _instruction(_EQUAL, number, 1, 0) + _instruction(_JUMP, len(rules) // 8) + rules
+        audit_arch, *_ = _ARCHITECTURES[architecture]
+        skip_rules = _instruction(_JUMP, len(rules) // 8)
+        program += _instruction(_EQUAL, audit_arch, yes=1, no=0) + skip_rules + rules
     return program + _REFUSED_CALL

@@ -1,9 +1,9 @@
 """The configured admission webhooks, in the order in which they are called, with their rules parsed.
 
 `dispatching.py` builds one `WebhookIndex` for each snapshot, which is the cached state of all webhook
-configurations at one time. `Attributes` describe a request: its `form` is the API resource in the version
-that the client used, and its `author` is the user. `WebhookLike` and `WebhookConfigurationLike` stand for
-both the mutating and the validating API type.
+configurations at one time. `Attributes` describe an API request: `form.plural` is the name of its resource,
+such as "pods", and `author` is its user. `WebhookLike` and `WebhookConfigurationLike` stand for both the
+mutating and the validating API type.
 """
 
 from collections.abc import Sequence
@@ -35,7 +35,8 @@ HookKey = tuple[Kind, str, str]
 class Hook:
     """One webhook of a configuration.
 
-    `index` is its position among the webhooks of all configurations of its kind, for audit annotations.
+    `index` is its position among the webhooks of all configurations of its kind. It appears in the keys of
+    audit annotations, such as `mutation.webhook.admission.k8s.io/round_0_index_2`.
     """
 
     def __init__(self, kind: Kind, configuration: str, spec: "WebhookLike", index: int) -> None:
