@@ -1,14 +1,13 @@
 """Assigns the address of `--virtual-ip` to one ready master, so that a kubeconfig survives a master's loss.
 
 A master is a control plane server. The masters that have the flag elect a holder through the cluster's
-etcd-like store: a key with a lease names it. The holder need not be the leader (the master that runs the
-controllers), so the address stays put when the leader changes.
+etcd-like store: the winner writes its name to a key, which is attached to an etcd-style lease. The holder
+need not be the leader (the master that runs the controllers), so a new leader does not move the address.
 
 No two machines have the address at once. After each renewal of the lease, the holder gives the address a
 lifetime in the kernel that ends before the lease can expire. So the kernel has removed the address from a
 killed, frozen or isolated master by the time that another master is elected. Before the first election, the
-masters check that no machine outside the cluster has the address. `run.py` loads this module only for a
-master with the flag.
+masters check that no machine outside the cluster has the address.
 """
 
 import asyncio
@@ -43,6 +42,7 @@ _RECHECK_SECONDS: Final = 2.0
 _KERNEL_DELAY_SECONDS: Final = 1.0
 # The holder gives up this long before the lifetime ends, while it can still close its clients' connections.
 _RELEASE_SECONDS: Final = 0.2
+# The timeout for revoking the lease.
 _REVOKE_SECONDS: Final = 1.0
 # The ARP or NDP announcement of the address may be lost. So each of the first renewals sends an announcement,
 # and after them every twentieth does.
@@ -68,9 +68,9 @@ class _Ownership(NamedTuple):
 class VirtualIp:
     """Takes part in the election for one address, and holds the address while this master is the winner.
 
-    `address` adds the IP to this machine's interface, announces it and removes it. `candidate` identifies
-    this master, also after a restart. `problem` returns why this master is not ready to serve, or "" if it is
-    ready.
+    `address` adds the IP to this machine's interface, announces it and removes it. `candidate` is the value
+    that this master writes to the key. It is the same after a restart, so that the master recognizes its own
+    key. `problem` returns why this master is not ready to serve, or "" if it is ready.
     """
 
     def __init__(
@@ -128,8 +128,8 @@ class VirtualIp:
         # This is the running Ethernet interface whose subnet contains the address, if there is one.
         link = self._address.find_link()
         reason = "" if link else _NO_LINK
-        # Ask by ARP or NDP whether another machine has the address, but only before the first election. A
-        # probe would delay a failover, and a network switch might answer it on behalf of the failed holder.
+        # Ask by ARP or NDP whether another machine has the address, but only before the first election. Later
+        # a probe would delay a failover, and a switch that caches ARP might answer for the failed holder.
         if link and not self._was_held:
             # The owner is the MAC address of the machine that answers the probe, or "".
             owner = await self._address.find_other_owner(link)
@@ -208,12 +208,12 @@ class VirtualIp:
 
 def _close_connections(ip: IPv4Address | IPv6Address) -> None:
     """Shuts down the connections to an address. After it has moved, clients' watches would hang silently."""
-    # These are this process's connected sockets, and `own` is a socket's local address. `duplicate` wraps a
-    # copy of the descriptor, whose number may have been reused meanwhile, so the address is checked again.
+    # `tcp_connections` lists this process's connected sockets, and `own` is a socket's local address.
     for connection in tcp_connections():
         if connection.own.ip == ip:
             # An OSError means that the connection has ended by itself.
             with contextlib.suppress(OSError), duplicate(connection.descriptor) as connected:
+                # The descriptor's number may have been reused for another socket since it was listed.
                 if socket_address_of(connected.getsockname()).ip == ip:
                     connected.shutdown(socket.SHUT_RDWR)
 
@@ -232,12 +232,12 @@ async def start_virtual_ips(parts: MasterParts) -> None:
 
     `parts` are the components of this master's process, such as its API server and its access to the store.
     """
-    # `parts.live` holds the master's current settings.
+    # `parts.live.value` is the master's current MasterSettings.
     settings = parts.live.value
+    # The backend has this master's client for the store, and knows the API addresses of all masters.
     backend = parts.backend
     candidate = f"{settings.name} {settings.api_address(parts.port)}"
     for text in settings.virtual_ips:
-        # The backend is the access to the store, and knows the API addresses of all masters.
         if text in (host_of(each).strip("[]") for each in backend.addresses()):
             raise OrchestraError(f"--virtual-ip: {text} is the address of a master: choose an unused one")
         if not is_wildcard(settings.listen):

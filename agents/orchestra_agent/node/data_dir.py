@@ -1,4 +1,4 @@
-"""Creates and locks the agent's data directory (--data-dir), which only one agent at a time may use."""
+"""Creates and locks the node agent's data directory (--data-dir), which only one agent at a time may use."""
 
 import contextlib
 import fcntl
@@ -12,12 +12,12 @@ from orchestra_agent.node.damaged_files import move_aside
 
 log = get_logger("agent")
 
-# Containers of any user can reach their volumes through the directory, but cannot list it.
+# Pods' volumes are below the directory, so every Unix user may traverse it. Only its owner may list it.
 DATA_DIR_MODE = 0o711
 # The agent's umask.
 FILES_UMASK = 0o022
-# A file in the data directory of an agent that runs without root. It holds the ID of the network that the
-# agent's pods are in, so that a restarted agent joins the same network as its running pods.
+# A file in the data directory of an agent that runs without root. Such an agent keeps its pod network in a
+# separate network namespace. The file has that namespace's ID, which the agent needs after a restart.
 NETWORK_FILE = "network"
 
 

@@ -40,8 +40,8 @@ MAX_CONCURRENT_STREAMS: Final = 0x3
 INITIAL_WINDOW_SIZE: Final = 0x4
 MAX_FRAME_SIZE: Final = 0x5
 MAX_HEADER_LIST_SIZE: Final = 0x6
-# Orchestra's own setting, which other servers ignore (RFC 9113 §5.5). With it a client announces that it may
-# be too busy to answer pings, so that the server tolerates missing answers.
+# Orchestra's own setting, which other servers ignore (RFC 9113 §5.5). With it a client that may be too busy
+# to answer PING frames asks the server not to close the connection for that.
 MAY_STALL: Final = 0xF0C0
 
 # A frame header: the 24-bit length and the 8-bit type as one number, the flags, and the stream ID.

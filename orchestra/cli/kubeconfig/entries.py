@@ -5,8 +5,8 @@ so does `renewal.py`, which rewrites the entries after a cluster on this machine
 
 The server is the first of these that applies:
 
-- the cluster's address: a virtual IP or another address that leads to a working master (control plane
-  server), if the cluster has one;
+- the "cluster's address", if the masters (control plane servers) were started with --virtual-ip or
+  --cluster-address: one address that always leads to a working master;
 - a single master, if there is only one or the user asks for that;
 - the "forwarder": a TCP proxy on FORWARDER_ADDRESS (127.0.0.1) to whichever master is ready, which the
   kubeconfig's credential plugin starts.
@@ -14,10 +14,10 @@ The server is the first of these that applies:
 A "profile" is the private file with the masters' addresses and the user's credentials, which the plugin and
 the forwarder read. The profiles are in FOLDER, a directory below the user's home.
 
-An "open" cluster has neither TLS nor authentication, and reports every caller as the user UNSECURED. In other
-clusters, root and the Unix user who runs a master need no credentials on that master's machine. Such a caller
-is an "owner", and is reported as LOCAL_PREFIX plus the Unix name. kubectl does need credentials, so this
-module creates an admin user with a token for an owner.
+An "open" cluster has neither TLS nor authentication, and its `whoami` returns the user UNSECURED. In other
+clusters, Orchestra's own client needs no credentials on a master's machine if it runs as root or as the same
+Unix user as the master. Such a caller is an "owner", and `whoami` returns LOCAL_PREFIX plus the Unix name.
+kubectl does need credentials, so this module creates an admin user with a token for an owner.
 """
 
 import asyncio
@@ -59,7 +59,8 @@ if TYPE_CHECKING:
 _PORTS: Final = range(16_000, 18_000)
 # How long to wait for the cluster's address. A virtual IP that is moving answers again within this time.
 _ADDRESS_SECONDS: Final = 8.0
-# The API version of ExecCredential. Every client that runs plugins knows v1beta1, but lightkube rejects v1.
+# The API version of ExecCredential. Every client that runs plugins knows v1beta1, but the Python client
+# lightkube rejects v1.
 _PLUGIN_VERSION: Final = "v1beta1"
 _HOW_TO_GET_ADDRESS: Final = "start the masters with --virtual-ip or --cluster-address"
 _INSTALL_HINT: Final = (
@@ -68,7 +69,7 @@ _INSTALL_HINT: Final = (
     f"{_HOW_TO_GET_ADDRESS} first, or add --direct."
 )
 # client-go prints `installHint` only for a command that it cannot find on PATH, and never for an absolute
-# path. So the shell looks for Python ($0) and the profile ($4), and prints the hint itself.
+# path. So this script checks that Python ($0) and the profile ($4) exist, and otherwise prints the hint.
 _START_PLUGIN: Final = (
     f"""if [ -x "$0" ] && [ -e "$4" ]; then exec "$0" "$@"; fi; echo '{_INSTALL_HINT}' >&2; exit 127"""
 )
@@ -101,11 +102,13 @@ async def build_entries(
     origin: Origin,
     warn: Callable[[str], None],
 ) -> BuiltEntries:
-    """Asks the cluster for what the entries need, and saves the profile if they have one.
+    """Builds the entries that are called `name`. It also saves a profile for a forwarder or an owner's token.
 
-    `name` is the name of the entries. `origin` is stored with them, so that `renewal.py` can build them
-    again. Its fields `direct` and `masters` are the flags --direct (use only the first master) and --master.
-    Its `local_master` is the address at which `renewal.py` asks for new credentials, or "" for no renewal.
+    `origin` is stored with the entries, so that `renewal.py` can build them again. Its fields are:
+
+    - `direct`: the flag --direct, which makes the first master the server;
+    - `masters`: the addresses that the user has given with --master, if any;
+    - `local_master`: a master on this machine from which `renewal.py` can get new credentials, or "".
 
     Raises: OrchestraError.
     """
@@ -143,14 +146,14 @@ async def build_entries(
 
     if server:
         if is_owner:
-            # Saved only so that the next run finds the token. The file is named after the token's public part
-            # (its id), so clusters with the same address get separate files.
+            # Saved only so that the next run finds the token. The file's name is derived from the token's id,
+            # which is not secret, so clusters with the same address get separate files.
             save_profile(_profile_path([token_id(profile.token)])[0], profile)
         cluster = _cluster_entry(server, authorities, is_in_certificate=server == cluster_address)
         entries = Entries(name, cluster, _static_user(profile) if authorities else {}, origin=origin)
         return BuiltEntries(entries, shown_user, [_static_note(server, server == cluster_address)])
 
-    # The constant False has no meaning, but removing it would change the file names of existing profiles.
+    # The file's name is a checksum of this list. False stays in it only so that existing names remain valid.
     path, checksum = _profile_path([name, user, sorted(masters), False])
     profile = _with_forwarder(profile, path, checksum, is_open=is_open)
     save_profile(path, profile)
@@ -271,9 +274,10 @@ def _plugin_user(path: str) -> dict[str, object]:
 def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool) -> Profile:
     """Returns the profile with a free port for the forwarder, and for an open cluster a certificate.
 
-    The forwarder serves TLS with that `own_certificate`, because clients run a plugin only for a server with
-    TLS. The port and the certificate of an earlier profile at `path` are kept, because existing kubeconfigs
-    and running clients rely on them. `checksum` determines where the search for a port starts.
+    Clients run a credential plugin only for a server with TLS, which an open cluster lacks. So the forwarder
+    then serves TLS itself, with the profile's `own_certificate` and `own_key`. The port and the certificate
+    of an earlier profile at `path` are kept, because existing kubeconfigs and running clients rely on them.
+    `checksum` determines where the search for a port starts.
     """
     before = Profile([])
     with contextlib.suppress(OrchestraError):
@@ -284,7 +288,9 @@ def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool
 
         signer = new_key()
         key = new_key()
-        chain = issue_certificate("forwarder", public_key_of(key), signer, [FORWARDER_ADDRESS])
+        chain = issue_certificate(
+            name="forwarder", public_key=public_key_of(key), signer=signer, hosts=[FORWARDER_ADDRESS]
+        )
         chain += authority_certificate(public_key_of(signer), signer)
         before = before._replace(own_certificate=chain.decode(), own_key=key.decode())
     if is_open:
@@ -293,7 +299,8 @@ def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool
     others = (_PORTS[(checksum + step) % len(_PORTS)] for step in range(len(_PORTS)))
     for port in (*filter(None, [before.port]), *(each for each in others if each not in taken)):
         with contextlib.suppress(PortTaken):
-            # It raises PortTaken unless the port is free or has this profile's forwarder.
+            # This connects to the port, and raises PortTaken if anything but this profile's forwarder listens
+            # there. Its result is not needed.
             ask_forwarder(path, port, seconds=5.0)
             return profile._replace(port=port)
     raise OrchestraError(f"no port from {_PORTS[0]} to {_PORTS[-1]} is free for the forwarder: add --direct")

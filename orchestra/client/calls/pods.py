@@ -13,7 +13,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 
 
 class PodCalls:
-    """A base class of Client."""
+    """A mixin that adds the pod methods to `Client`, which sets `_connection`."""
 
     _connection: Connection
 
@@ -27,7 +27,9 @@ class PodCalls:
         dry_run: bool = False,
         timeout: float | None = None,
     ) -> tuple[core.Pod, bool]:
-        """Deletes a pod within its disruption budgets. Returns its last state, and whether it is gone.
+        """Deletes a pod if its PodDisruptionBudgets allow that.
+
+        Returns the pod's last state, and True if the object was removed, or False if it is still terminating.
 
         Raises: TooManyRequests while a budget forbids it; NotFound; PreconditionFailed if the pod's uid is
         not `uid`.
@@ -40,10 +42,9 @@ class PodCalls:
         request = policy.Eviction(
             metadata=meta.ObjectMeta(namespace=namespace, name=pod), deleteOptions=options
         )
-        # The lambda picks the gRPC method from the stubs of a connected API server. With `write`, the call is
-        # not retried if it may already have been executed.
+        # `write` prevents a retry of a call that the server may already have executed.
         answer = await self._connection.unary(
-            lambda endpoint: endpoint.objects.Evict, request, write=True, timeout=timeout
+            lambda stubs: stubs.objects.Evict, request, write=True, timeout=timeout
         )
         return answer.object.pod, answer.removed
 
@@ -90,9 +91,9 @@ class PodCalls:
         stdin: needs `stdin: true` in the container's spec.
         size: the (rows, columns) of the container's terminal, if it has one.
         from_start: also yields earlier output, since the process started.
-        detach_at_end: `Exchange.end()`, which ends the input, also ends the exchange and leaves the process
-            running, as with `kubectl attach`. The exception is a container with `stdinOnce` and without a
-            terminal: its stdin is closed, and the exchange stays open.
+        detach_at_end: when the caller ends its input with `Exchange.end()`, the client detaches and the
+            process keeps running, as with `kubectl attach`. For a container with `stdinOnce` and without a
+            terminal, `end()` closes the process's stdin instead, and the client stays attached.
 
         When the process ends, `Exchange.exit_code` is its exit code.
         """
@@ -104,7 +105,7 @@ class PodCalls:
         return Exchange(self._connection, request)
 
     def connect(self, namespace: str, pod: str, port: int) -> Exchange:
-        """Opens one connection to a port that the pod declares as containerPort or listens on."""
+        """Opens one TCP connection to a port of a pod. The port need not be declared as a containerPort."""
         request = streams.StreamRequest(namespace=namespace, pod=pod)
         request.port.port = port
         return Exchange(self._connection, request)

@@ -40,10 +40,9 @@ from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.verbs.evicting import EvictionCause
 
-# The nodes where preemption cannot help are cached for this many combinations of priority, requests and
-# ports.
-_SIZES_KEPT: Final = 64
-# What one node costs of the work budget, roughly in microseconds. The precheck is
+# The most entries in the cache `Preemptor._unhelpful`.
+_UNHELPFUL_ENTRIES_MAX: Final = 64
+# How much is charged to the work budget for examining one node, roughly in microseconds. The precheck is
 # `why_preemption_cannot_help`. The dry run tests whether the pod would fit without the node's occupants.
 _PRECHECK_UNITS: Final = 40
 _DRY_RUN_UNITS: Final = 1000
@@ -65,10 +64,10 @@ class Preemptor:
         self._failed_searches: set[tuple[int, PodShape]] = set()
         # The unfinished search, as ((pod's uid, pod's resourceVersion), generator).
         self._paused: tuple[tuple[str, str], Steps[Preemption | None]] | None = None
-        # An LRU cache, by (priority, requests, host ports), of the nodes where preemption cannot help.
-        # `NodeReasons.current()` returns them as {reason: bitmask of nodes}.
+        # An LRU cache, by a pod's (priority, requests, host ports), of the nodes that fail the precheck.
+        # `NodeReasons.current()` repeats the precheck for changed nodes, and returns {reason: failing nodes}.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
-        # The handler gets creations and deletions, but no updates: `parts` selects no part of a pod to watch.
+        # With NO_PART, the handler is called for creations and deletions, but not for updates.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -98,17 +97,19 @@ class Preemptor:
             self._searched_view = (view, view.version)
             self._failed_searches = set()
             self._paused = None
-        # Labels that no filter reads are dropped, so that the pods of a StatefulSet share one search.
+        # Labels that no affinity or spread rule uses are dropped, so that a StatefulSet's pods, whose labels
+        # differ, share one search.
         search = priority, view.topology.without_unread_labels(shape)
         if search in self._failed_searches:
             return None
         pod_version = pod.metadata.uid, pod.metadata.resourceVersion
         if self._paused is None or self._paused[0] != pod_version:
-            # `potential_nodes` leaves out the nodes that reject the pod whichever pods run there.
-            nodes = cache.cycle.potential_nodes(shape) & ~union(
-                self._unhelpful_nodes(view, shape).current().values()
-            )
-            occupants = partial(self._occupants, cache, priority, {})
+            # `potential_nodes` leaves out the nodes that would reject the pod even if they were empty.
+            potential_nodes = cache.cycle.potential_nodes(shape)
+            unhelpful_nodes = union(self._unhelpful_nodes(view, shape).current().values())
+            nodes = potential_nodes & ~unhelpful_nodes
+            budgets_by_labels: dict[Hashable, list[policy.PodDisruptionBudget]] = {}
+            occupants = partial(self._occupants, cache, priority, budgets_by_labels)
             # The search stops after a fixed number of candidate nodes. The nominated node is tried first, so
             # that it is not missed: the victims of this pod's earlier preemption are already leaving it.
             self._paused = (
@@ -119,9 +120,9 @@ class Preemptor:
             )
         while True:
             try:
-                # Each step is the dry run of one node. DecisionPaused must not interrupt it, as that would
-                # end the generator and leave the view modified. So a step runs with an unlimited work budget,
-                # and is charged afterwards by `spend`, which may raise.
+                # Each step is the dry run of one node. If the work budget ran out within a step,
+                # DecisionPaused would end the generator and leave the view modified. So the limit is infinite
+                # during the step, and `spend` charges for the step afterwards, where it is safe to raise.
                 with view.node_index.work_budget.limited(math.inf):
                     next(self._paused[1])
             except StopIteration as end:
@@ -133,15 +134,15 @@ class Preemptor:
             view.node_index.work_budget.spend(_DRY_RUN_UNITS)
 
     def _unhelpful_nodes(self, view: ClusterView, shape: PodShape) -> NodeReasons:
-        size = shape.priority, shape.requests, shape.host_ports
-        if size not in self._unhelpful:
-            self._unhelpful[size] = NodeReasons(
+        cache_key = shape.priority, shape.requests, shape.host_ports
+        if cache_key not in self._unhelpful:
+            self._unhelpful[cache_key] = NodeReasons(
                 view, partial(why_preemption_cannot_help, view, shape), _PRECHECK_UNITS
             )
-            if len(self._unhelpful) > _SIZES_KEPT:
+            if len(self._unhelpful) > _UNHELPFUL_ENTRIES_MAX:
                 self._unhelpful.popitem(last=False)
-        self._unhelpful.move_to_end(size)
-        return self._unhelpful[size]
+        self._unhelpful.move_to_end(cache_key)
+        return self._unhelpful[cache_key]
 
     def _occupants(
         self,
@@ -157,7 +158,7 @@ class Preemptor:
         placed = cache.view.pods_on(node)
         found = []
         # `cache.reserved` maps uid to "namespace/name" for the pods that the view has on a node, but that the
-        # informer shows as unbound: they wait for their volumes, their own victims, or their binding.
+        # informer shows as unbound. They wait for volumes, for pods they have preempted, or for the binding.
         keys = [cache.reserved[uid].split("/", 1) for uid in placed if uid in cache.reserved]
         reserved = [self._pods.get(*key) for key in keys]
         unbound = [pod for pod in reserved if pod is not None and not pod.spec.nodeName]
@@ -173,7 +174,7 @@ class Preemptor:
                 budgets_by_labels[labels] = [
                     each for each in self.budgets.list(shape.namespace) if selected_pods(each, [pod])
                 ]
-            # A pod is assumed while its binding is being written, or has not reached the informer yet.
+            # `cache.assumed` has the pods whose binding is being written, or has not reached the informer.
             is_bound = bool(pod.spec.nodeName) or uid in cache.assumed
             found.append(make_occupant(pod, shape, budgets_by_labels[labels], is_bound=is_bound))
         return found

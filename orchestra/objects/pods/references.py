@@ -57,13 +57,15 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
             if part.HasField("secret"):
                 yield SECRET, part.secret.localObjectReference.name
             if part.HasField("clusterTrustBundle"):
-                # A node receives trust bundles as a synthetic ConfigMap (see `trust_bundles.py`).
+                # Orchestra sends a node the bundle's certificates in the form of a ConfigMap, which does not
+                # exist in the API.
                 yield CONFIG_MAP, bundle_config_map_name(part.clusterTrustBundle)
 
 
 def _references_in_volumes(spec: core.PodSpec) -> Iterator[Reference]:
-    # Skip the ServiceAccount token volume if it is exactly as admission has added it. The agent provides its
-    # files without reading the ConfigMap kube-root-ca.crt. The name is "" if the pod has no such volume.
+    # The standard token volume (kube-api-access-*) refers to the ConfigMap kube-root-ca.crt, but the agent
+    # writes its files without reading that, so it is skipped. `removable_volume_name` returns its name, or ""
+    # if the pod lacks it or has customized it.
     token_volume_name = removable_volume_name(spec)
     for volume in spec.volumes[:]:
         if volume.name != token_volume_name:

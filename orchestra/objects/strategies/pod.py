@@ -48,7 +48,8 @@ class Resize(Subresource[core.Pod]):
             stored = getattr(target.spec, field)
             written = getattr(source.spec, field)
             if [each.name for each in stored] != [each.name for each in written]:
-                # The containers differ, which validation rejects. It needs the client's list to explain why.
+                # Containers may not be added, removed or renamed. Copy the list, so that `validate` sees the
+                # change and rejects it.
                 del stored[:]
                 stored.extend(written)
                 continue
@@ -88,7 +89,7 @@ class PodStrategy(Strategy[core.Pod]):
     other modules.
     """
 
-    # Creating a pod whose name is not a DNS label causes a warning, which quotes this text.
+    # A pod whose name is not a DNS label gets the warning "this is used in the Pod's hostname, ...".
     name_is_used_in = "the Pod's hostname"
     metadata_writable_via_status = ("labels", "annotations", "finalizers")
     subresources = SUBRESOURCES
@@ -130,9 +131,9 @@ class PodStrategy(Strategy[core.Pod]):
             )
 
     def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
-        # Admission adds the annotation CONFINED if the pod's namespace enforces the Pod Security level
-        # baseline or restricted. It bars the pod from its node's files and network, so an update must not
-        # remove or change it.
+        # Orchestra's admission adds the annotation CONFINED if the pod's namespace enforces the Pod Security
+        # level baseline or restricted. The node isolates such a pod from the host's files and network, so an
+        # update must not remove or change the annotation.
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
         if new.spec != old.spec:
@@ -161,9 +162,8 @@ class PodStrategy(Strategy[core.Pod]):
         grace = (
             options.gracePeriodSeconds
             if options.HasField("gracePeriodSeconds")
-            # This is terminationGracePeriodSeconds, but at least 1 for a pod that the StatefulSet controller
-            # has marked with orchestra.dev/at-most-one. With 0, the object would be removed at once, and its
-            # replacement could start while the old pod still runs.
+            # This is terminationGracePeriodSeconds, but at least 1 for a StatefulSet's pod that must stop
+            # before its replacement starts. With 0, the object would be removed while the pod still runs.
             else default_grace_seconds(obj)
         )
         # Kubernetes treats a negative grace period as one second.
@@ -177,6 +177,7 @@ class PodStrategy(Strategy[core.Pod]):
                 errors.not_empty_if_set(
                     path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode"
                 )
+        # An update must not omit any of a container's stored resize policies.
         stored = old.spec.containers if old is not None else ()
         for index, (container, known) in enumerate(zip(obj.spec.containers, stored, strict=False)):
             if len(container.resizePolicy) < len(known.resizePolicy):
@@ -210,8 +211,8 @@ class PodStrategy(Strategy[core.Pod]):
     def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
         from orchestra.objects.validation.pod.warnings import template_warnings
 
-        # This function checks pods and pod templates. The "" is the field path of the template: here, none.
-        return template_warnings(obj, "")
+        # Despite its name, this function also accepts a pod.
+        return template_warnings(obj, path="")
 
     def update_warnings(self, new: core.Pod, old: core.Pod) -> "Iterable[Violation]":
         # An update can change almost none of the fields that cause warnings.
@@ -249,7 +250,7 @@ class PodStrategy(Strategy[core.Pod]):
         ]
 
     def describe(self, out: "Description", obj: core.Pod, related: Sequence[ApiObject]) -> None:
-        """Writes the text of `describe` to `out`. A pod's text needs no `related` objects."""
+        """Writes the text of `describe` to `out`. `related` is used only by other kinds."""
         from orchestra.objects.pods.qos import qos_class
         from orchestra.objects.printers.containers import describe_containers, toleration_texts
         from orchestra.objects.printers.description import timestamp_text
@@ -298,8 +299,8 @@ class PodStrategy(Strategy[core.Pod]):
 def _keep_resize_policy(new: core.Container, old: core.Container) -> None:
     """Restores the default resize policies that an update omits.
 
-    Orchestra 0.4.0 stored NotRequired for each resource without a policy, and a manifest need not repeat
-    those entries.
+    Orchestra 0.4.0 appended a default policy, NotRequired, for each resource that had none. So a pod that it
+    stored has more entries than its manifest, and applying that manifest again must not count as a change.
     """
     count = len(new.resizePolicy)
     added = old.resizePolicy[count:]

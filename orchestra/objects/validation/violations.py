@@ -3,10 +3,10 @@
 Every validation rule takes a `FieldErrors` and the path of the field that it checks, such as
 `spec.containers[0].image`, and adds a violation for each mistake.
 
-Some violations are *lenient*: they break a rule of Kubernetes that the earlier release Orchestra 0.4.0 did
-not enforce, in an object that it was able to run. They are only warnings when a built-in kind is written by a
-controller or through Orchestra's own gRPC API, so that existing manifests keep working. They are errors in
-the Kubernetes REST API, and for custom resources also in the gRPC API.
+Some violations are *lenient*: Kubernetes rejects the object, but the earlier release Orchestra 0.4.0 accepted
+and ran it. So that existing manifests keep working, they are only warnings when a built-in kind is written by
+a controller or through Orchestra's own gRPC API. They are errors when a client writes through the Kubernetes
+REST API, or writes a custom resource through either API.
 """
 
 import json
@@ -27,7 +27,7 @@ Check = Callable[[str], str | None]
 VIOLATIONS_MAX = 1_000
 _VALUE_LENGTH_MAX = 128
 
-# Two of Kubernetes' reasons for a field error. Other modules pass them to `with_kubernetes_reason`.
+# The two reasons that other modules import, as arguments for `FieldErrors.with_kubernetes_reason`.
 INVALID: Final = "FieldValueInvalid"
 REQUIRED: Final = "FieldValueRequired"
 # The words with which a message begins, for each of Kubernetes' reasons.
@@ -74,16 +74,17 @@ class WarningWithoutPath(Violation):
 class FieldErrors:
     """The violations of one object, at most VIOLATIONS_MAX. The counterpart of Kubernetes' field.ErrorList.
 
-    The methods from `required` to `too_many` always add a violation. The later ones check a value first.
-    `lenient` and the methods `with_kubernetes_*` return a view, which adds violations to the same list.
+    The methods from `required` to `too_many` always add a violation. Those from `check` on add one only if
+    the value is bad. `lenient` and the methods `with_kubernetes_*` return a view: another FieldErrors, which
+    adds to the same list, but marks the violations that it adds.
     """
 
-    # Views override these three.
+    # The next three attributes are defaults, which a view overrides on its own instance.
     _violation_class: type[Violation] = Violation
-    # The arguments of each call of `with_kubernetes_path` that led to this view, the last call first. `_add`
-    # applies the replacements in this order.
+    # Replacements of path prefixes, as (Orchestra's path, Kubernetes' path). Each `with_kubernetes_path` puts
+    # one at the front, and `_add` applies them from front to back.
     _kubernetes_paths: tuple[tuple[str, str], ...] = ()
-    # Kubernetes' reason, or "" if it is the same as ours.
+    # The reason that REST clients get instead of the violation's own, or "" to keep that.
     _kubernetes_reason = ""
 
     def __init__(self, *, compiles: bool = True) -> None:
@@ -109,8 +110,8 @@ class FieldErrors:
     def with_kubernetes_path(self, path: str, kubernetes_path: str) -> "FieldErrors":
         """Returns a view for the field at `path`, whose violations Kubernetes reports at `kubernetes_path`.
 
-        The replacement also applies to the fields below `path`. Our path leads to the offending value, so
-        that the command line can show its line in a manifest. REST clients get Kubernetes' path.
+        The replacement also applies to the fields below `path`. REST clients get `kubernetes_path`. The
+        command line keeps `path`, with which it finds the offending line in a manifest.
         """
         view = self._view()
         view._kubernetes_paths = ((path, kubernetes_path), *self._kubernetes_paths)
@@ -129,8 +130,9 @@ class FieldErrors:
                 path = kubernetes_path + path.removeprefix(own_path)
         reason = self._kubernetes_reason or reason
         if path != violation.path or reason != violation.reason:
-            # Attach the same error as Kubernetes would report it, which is what REST clients get.
-            violation = with_kubernetes_version(violation, Violation(path, _message(reason, detail), reason))
+            # The violation carries a second form of itself, which is what REST clients get.
+            as_in_kubernetes = Violation(path, _message(reason, detail), reason)
+            violation = with_kubernetes_version(violation, as_in_kubernetes)
         self._append(violation)
 
     def _append(self, violation: Violation) -> None:
@@ -141,7 +143,7 @@ class FieldErrors:
             self.violations[-1] = violation
 
     def extend(self, path: str, violations: Iterable[Violation]) -> None:
-        """Adds violations whose paths are relative to `path`. Do not call it on a view."""
+        """Adds violations whose paths are relative to `path`. It ignores a view's marks, such as lenient."""
         for violation in violations:
             self._append(with_path_prefix(f"{path}." if path else "", violation))
 
@@ -230,7 +232,7 @@ class FieldErrors:
     def not_empty_if_set(self, path: str, message: Message, field: str) -> None:
         """Checks that a field of the message at `path` is not an explicit "".
 
-        This is for fields that Kubernetes defaults only when they are unset.
+        This is for fields such as volumeMode, where Kubernetes rejects "" instead of applying the default.
         """
         if message.HasField(field) and not getattr(message, field):
             detail = '"": leave the field out for its default'

@@ -1,11 +1,13 @@
-"""Defaults and validation for admission webhooks, and for the match rules that admission policies share.
+"""Defaults and validation for admission webhooks, and for the match fields of admission policies.
 
-The API server calls it for the kinds of admissionregistration.k8s.io. CustomResourceDefinitions (for
-conversion webhooks) and APIServices reuse the rules for client configurations and Service references.
+The match fields (rules, selectors and match conditions) select the requests that a webhook or a policy sees.
+The API server calls this module for the kinds of admissionregistration.k8s.io. CustomResourceDefinitions (for
+conversion webhooks) and APIServices reuse the checks of client configurations and Service references.
 
 A `path` is a field's path in error messages, and `with_paths` pairs each item of a list with its path. Each
 function in `names` checks one syntax, and returns an error message or None. `errors.check_required` and
-`check_not_empty` report a value that fails their check, and return whether it has passed.
+`check_not_empty` add an error for a bad value, and return True for a good one. `errors.one_of_if_set` accepts
+a field that is unset or has one of the given values.
 """
 
 from collections.abc import Iterable, Sequence
@@ -51,15 +53,17 @@ def set_match_defaults(
     """Sets the defaults of the fields by which a webhook or a MatchResources selects requests."""
     default_if_unset(match, "matchPolicy", "Equivalent")
     for field in _SELECTORS:
+        # An unset selector becomes an empty one, which matches everything.
         getattr(match, field).SetInParent()
     for rule in rules:
+        # In protobuf, a rule's apiGroups, apiVersions, resources and scope are in the nested message `rule`.
         default_if_unset(rule.rule, "scope", "*")
 
 
 def set_resources_defaults(match: admission.MatchResources) -> None:
     """Sets the defaults of the MatchResources in an admission policy or its binding."""
-    named = (*match.resourceRules, *match.excludeResourceRules)
-    set_match_defaults(match, (rule.ruleWithOperations for rule in named))
+    rules = (*match.resourceRules, *match.excludeResourceRules)
+    set_match_defaults(match, (rule.ruleWithOperations for rule in rules))
 
 
 def set_client_defaults(client: "WebhookClientConfig | apiregistration.APIServiceSpec") -> None:
@@ -181,7 +185,7 @@ def validate_expressions(errors: FieldErrors, obj: "ApiObject") -> None:
     """
     # A policy, which has no `webhooks` field, always has expressions.
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
-    # `errors.compiles` is False when a client checks a manifest, because only the server compiles CEL.
+    # `errors.compiles` says whether to compile CEL. It is False when a client checks a manifest locally.
     if errors.compiles and has_expressions:
         from orchestra.objects.validation.expressions import validate_cel_expressions
 
@@ -210,11 +214,11 @@ def _validate_match_fields(
 
 def _validate_rule(errors: FieldErrors, rule: admission.RuleWithOperations, path: str) -> None:
     # Each list that `check_wildcard_list` checks must not be empty, and may have "*" only as its sole item.
-    check_wildcard_list(errors, f"{path}.operations", rule.operations, "operations")
+    check_wildcard_list(errors, f"{path}.operations", rule.operations, what="operations")
     for item_path, operation in with_paths(f"{path}.operations", rule.operations):
         check_supported(errors, item_path, operation, ("*", "CONNECT", "CREATE", "DELETE", "UPDATE"))
-    check_wildcard_list(errors, f"{path}.apiGroups", rule.rule.apiGroups, "API groups")
-    check_wildcard_list(errors, f"{path}.apiVersions", rule.rule.apiVersions, "API versions")
+    check_wildcard_list(errors, f"{path}.apiGroups", rule.rule.apiGroups, what="API groups")
+    check_wildcard_list(errors, f"{path}.apiVersions", rule.rule.apiVersions, what="API versions")
     for item_path, version in with_paths(f"{path}.apiVersions", rule.rule.apiVersions):
         check_not_empty(errors, item_path, version)
     _validate_rule_resources(errors, rule.rule.resources, f"{path}.resources")
@@ -222,7 +226,7 @@ def _validate_rule(errors: FieldErrors, rule: admission.RuleWithOperations, path
 
 
 def _validate_rule_resources(errors: FieldErrors, resources: Sequence[str], path: str) -> None:
-    """Checks a rule's `resources`, in which no entry may be covered by a wildcard entry."""
+    """Checks a rule's `resources`. No entry may follow a wildcard entry that already covers it."""
     check_not_empty(errors, path, resources)
     earlier = set[str]()
     for item_path, text in with_paths(path, resources):

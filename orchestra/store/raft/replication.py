@@ -2,8 +2,8 @@
 
 `RaftCore` passes messages to the `handle_*` functions, and `output.py` calls `send_entries`. Nothing is sent
 here: messages are queued in `state.outbox`. In a message, `frm` is the sender's id, and `state.node` is this
-member's id. `log.durable` is the index of the last entry on disk. A follower's `state.received` is that of
-the last entry that is known to match the leader's log, even if it is only in memory.
+member's id. `log.durable` is the index of the last entry on disk. On a follower, `state.received` is the
+index of the last entry that is known to match the leader's log, even if that entry is only in memory.
 
 The leader has a `Progress` for each follower, like etcd's tracker.Progress:
 
@@ -14,9 +14,9 @@ The leader has a `Progress` for each follower, like etcd's tracker.Progress:
   REPLICATE entries are sent without waiting, and the unanswered messages are "inflight". In SNAPSHOT the
   follower needs entries that were compacted, and gets a snapshot instead.
 - `must_send` asks for an append message even without new entries, to learn what the follower has.
-- `commit_sent` is the commit index that the follower can learn from the last append message.
-- `recent_active` is set by each response, and reset once per election timeout. `is_active` is true if the
-  follower has responded in this period or the one before.
+- `commit_sent` is the commit index in the last append message, capped at that message's last log index.
+- `recent_active` is set by each response, and reset once per election timeout. `is_active` is true if it is
+  set, or was set before the last reset.
 
 Sources: the Raft paper, §5.3 and §5.4.2; Ongaro's thesis, §10.2 (pipelining).
 """
@@ -44,7 +44,8 @@ def handle_append(state: RaftState, message: AppendRequest) -> None:
         _accept(state, message, log.commit)
         return
     if log.term_at(prev_index) != message.prev_term:
-        # The hint for the leader is the last entry that both logs can have in common.
+        # The hint is the last entry up to `prev_index` whose term is at most `prev_term`. No later entry can
+        # match the leader's log.
         index, term = log.find_conflict_by_term(prev_index, message.prev_term)
         state.outbox.append(
             AppendResponse(
@@ -89,8 +90,9 @@ def _accept(state: RaftState, message: AppendRequest, index: int) -> None:
 def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
     """Advances the commit index to that of the heartbeat, and responds with this follower's condition.
 
-    The follower is `stalled` if its disk is full or hangs, and `cold` while its server is still filling its
-    caches. The heartbeat's `round` is echoed to confirm linearizable reads (see `reads.py`).
+    The follower is `stalled` if its disk is full or hangs. It is `cold` while the API server in its process
+    is still filling its informer caches, which makes it a poor next leader. The heartbeat's `round` is echoed
+    to confirm linearizable reads (see `reads.py`).
     """
     if state.pending_snapshot is None:
         state.log.commit_to(message.commit)
@@ -160,6 +162,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
     progress.stalled = message.stalled
     progress.cold = message.cold
     if message.received > progress.match:
+        # The follower has unacknowledged entries in memory. Keep sending, without waiting for its disk.
         if progress.state is ProgressState.PROBE and message.received + 1 >= state.log.first_index:
             progress.become_replicate()
         progress.free_inflight_through(message.received)
@@ -167,6 +170,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
     if progress.state is ProgressState.REPLICATE and progress.is_inflight_full(
         settings.inflight_max, settings.inflight_bytes_max
     ):
+        # The oldest unanswered message may be lost. Stop counting it, so that one more can be sent.
         progress.free_oldest_inflight()
     if progress.match < state.log.last_index or progress.state is ProgressState.PROBE:
         # This also probes a follower that has the whole log, so that it reaches state REPLICATE. Only in that
@@ -189,7 +193,8 @@ def commit_through(state: RaftState, index: int) -> None:
     log = state.log
     old_commit = log.commit
     if log.commit_to(index):
-        state.uncommitted_bytes -= size_of(log.slice(old_commit + 1, UNLIMITED_BYTES, index))
+        newly_committed = log.slice(old_commit + 1, bytes_max=UNLIMITED_BYTES, last=index)
+        state.uncommitted_bytes -= size_of(newly_committed)
         # If this commits the joint configuration C_old,new, append C_new (paper §6).
         leave_joint_if_committed(state)
 

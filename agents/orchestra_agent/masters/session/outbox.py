@@ -1,8 +1,8 @@
 """Queues the node agent's reports to the master, and sends them in batches.
 
 All parts of the agent add to one `AgentOutbox`. `stream.py` calls `send` while the agent has a gRPC stream to
-the leader (the master that runs the controllers). Each reconnection opens a new stream, which uses the same
-outbox. The messages are defined in `agent_v1.proto`.
+the leader: the one master (control plane server) that runs the controllers. Each reconnection opens a new
+stream, which uses the same outbox. The messages are defined in `agent_v1.proto`.
 
 A receipt saves work when the agents of a large cluster reconnect. It is a digest with which the leader
 confirms that it has stored all pod statuses that the agent has reported. If no pod has changed since, the
@@ -59,8 +59,8 @@ class AgentOutbox:
         # NAMESPACE/NAME of the Services whose workloads should be scaled up from zero.
         self._services_to_wake: set[str] = set()
         self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
-        # Grows with each pod report. A heartbeat sends this number to request a receipt, and the receipt has
-        # it as its id. It starts at 1, because 0 in a heartbeat means that no receipt is requested.
+        # Grows with each pod report. A heartbeat requests a receipt by sending this number, and the receipt
+        # echoes it in its `id`. It starts at 1, because 0 in a heartbeat means that no receipt is requested.
         self.pod_report_count = 1
         # The digest of the valid receipt, or b"" if there is none.
         self._receipt = b""
@@ -77,14 +77,14 @@ class AgentOutbox:
         return 0 if self._pods else self.pod_report_count
 
     def take_receipt(self, receipt: wire.Receipt) -> None:
-        """Keeps a receipt, unless a pod was reported after the heartbeat that requested it."""
+        """Stores a receipt from the leader, unless a pod was reported since the agent requested it."""
         if receipt.id == self.pod_report_count:
             self._receipt = receipt.digest
 
     def use_receipt(self, register: wire.Register) -> list[wire.PodReport]:
         """Replaces the pod reports in `register` by the receipt, if any. Returns the removed reports.
 
-        A receipt covers neither finished pods nor static pods. Only a static pod's report has a manifest.
+        The reports of finished pods and of static pods stay in `register`: a receipt does not cover them.
         """
         if not self._receipt:
             return []
@@ -93,7 +93,8 @@ class AgentOutbox:
         covered: list[wire.PodReport] = []
         others: list[wire.PodReport] = []
         for report in register.pods:
-            if report.finished or report.HasField("manifest"):
+            is_static_pod = report.HasField("manifest")
+            if report.finished or is_static_pod:
                 others.append(report)
             else:
                 covered.append(report)
@@ -109,7 +110,7 @@ class AgentOutbox:
                 self.report(report)
 
     def report_volume(self, report: wire.VolumeReport) -> None:
-        """Queues the result of provisioning or erasing a volume, in place of an older unsent report."""
+        """Queues the result of creating or deleting a volume's storage, in place of an older unsent one."""
         self._volumes[report.uid] = report
         self._changed.set()
 
@@ -136,9 +137,9 @@ class AgentOutbox:
         self._changed.set()
 
     def report_disks(self, report: wire.DiskReport) -> None:
-        """Queues the free space in the node's folders in which StorageClasses create volumes.
+        """Queues the free space on the node's disks, in place of an older unsent report.
 
-        The report replaces an older unsent one.
+        It covers the folders in which Orchestra provisions local PersistentVolumes.
         """
         self._disks = report
         self._changed.set()
@@ -162,7 +163,7 @@ class AgentOutbox:
     def report_idle(self, query: int, idle_ms: Mapping[str, int]) -> None:
         """Queues the answer to a master's IdleQuery, which asks how long Services have been without traffic.
 
-        `query` is the id of that message.
+        `query` is the id of that message. `idle_ms` has the time for each Service, by NAMESPACE/NAME.
         """
         self._idle.append(wire.IdleReport(id=query, idle_ms=idle_ms))
         self._changed.set()
@@ -170,7 +171,8 @@ class AgentOutbox:
     def announce_shutdown(self, seconds: float, critical_seconds: float) -> None:
         """Tells the master that the machine is shutting down, and how much time its pods have to stop.
 
-        Every later stream repeats the message, because the leader may run on this machine and be replaced.
+        The message is repeated on every later stream. If the leader runs on this machine, it shuts down too,
+        and the next leader must also be told.
         """
         self._shutdown = asyncio.get_running_loop().time() + seconds, critical_seconds
         self._shutdown_sent = False
@@ -186,10 +188,11 @@ class AgentOutbox:
         self._shutdown_sent = self._proxy_sent = False
 
     async def wait_for_more(self, *, closing: bool) -> None:
-        """Waits for _BATCH_WAIT_S if several pod reports are queued, and otherwise yields to the event loop.
+        """Pauses before `send`, so that further reports can join the batch.
 
-        If the agent is `closing` the stream, and at most one pod report or Event is queued, it returns
-        without yielding.
+        It waits for _BATCH_WAIT_S if several pod reports are queued, and otherwise for one event loop
+        iteration. `closing` means that the agent is about to close the stream. There is then no pause at all,
+        unless the queued pod reports and Events together number more than one.
         """
         if len(self._pods) + len(self._events) > 1 or not closing:
             await asyncio.sleep(_BATCH_WAIT_S if len(self._pods) > 1 else 0)

@@ -25,22 +25,27 @@ class SpawnerDecisions(TypedDict):
 
     # The compiled seccomp filter, or b"" for none.
     seccomp_filter: bytes
-    # For a container that runs an image, what to mount at /sys/fs/cgroup.
+    # What to mount at /sys/fs/cgroup, if the container has an image. (Orchestra also runs containers without
+    # one, on the node's own files.)
     cgroup_view: CgroupView
-    # The files that the child writes to in order to join its cgroups. For a child that was forked before the
-    # request arrived, this is a generator, which first waits until the spawner has created the cgroups.
+    # The files that the child writes to in order to join its cgroups. The spawner also forks children in
+    # advance, before a request arrives. In those this is a generator, which blocks until the cgroups exist.
     cgroup_files: Iterable[str]
-    # For a command, the cgroup to join. "" stands for the container's own.
+    # For a command, the cgroup to join: in cgroup v2 that of the container's main process, which may have
+    # moved into a nested cgroup. "" stands for the cgroup that was created for the container.
     cgroup: str
     # For a command, a descriptor of its container's cgroup namespace; -1 if there is none to join.
     cgroup_namespace_fd: int
-    # Whether the image and the volumes are mounted with nodev, because no cgroup restricts devices.
+    # Whether the image and the volumes are mounted with nodev. This is the fallback for when no cgroup can
+    # restrict which devices the container opens.
     no_devices_in_volumes: bool
-    # The spawner's /proc/PID, through which the child reaches the spawner's mount namespace. The child opens
-    # volumes with `mountPropagation: Bidirectional` there, so that mounts in them reach the pod's other
-    # containers. It is "" if none of the container's volumes, apart from hostPaths, has mount propagation.
+    # The spawner's directory /proc/PID, through which the child reaches the spawner's mount namespace. The
+    # child opens volumes with `mountPropagation: Bidirectional` there, so that mounts in them reach the pod's
+    # other containers. It is set only if the container mounts a volume with propagation, and that volume is
+    # not a hostPath. Otherwise it is "".
     spawner_proc: str
-    # Whether the child creates its terminal itself, in the container's /dev/pts.
+    # Whether the child creates its pseudo-terminal itself, in the container's /dev/pts. That is so for a
+    # container with an image and `tty: true`.
     own_terminal: bool
     # With `hostUsers: false`, a container's PID 1 lacks the privileges to build its root file system, so a
     # second child builds it. In that child, this is the socket through which it sends the finished mount

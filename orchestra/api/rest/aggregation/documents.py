@@ -1,8 +1,8 @@
 """Fetches the discovery and OpenAPI documents of an APIService's extension API server.
 
-They are fetched periodically in the background, so that a slow server does not delay the master's own
-discovery and OpenAPI responses, which include them. The `Aggregator` in `services.py` keeps one
-`ApiServiceDocuments` for each available APIService.
+The master (Orchestra's main API server) includes them in its own discovery and OpenAPI responses. It fetches
+them periodically in the background, so that a slow extension server does not delay those responses. The
+`Aggregator` in `services.py` keeps one `ApiServiceDocuments` for each available APIService.
 """
 
 import asyncio
@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 log = get_logger("aggregation")
 
-# Clients' discovery and OpenAPI requests to the master wait for a new server's first documents, until this
-# long after the fetch has begun.
+# For this long after the first fetch from a new server has begun, clients' discovery and OpenAPI requests to
+# the master wait for its result.
 FIRST_FETCH_SECONDS: Final = 1.0
 # The interval between two fetches, after a success and after a failure.
 _REFRESH_SECONDS: Final = 30.0
@@ -88,16 +88,17 @@ class ApiServiceDocuments:
 
     async def _refresh_loop(self) -> None:
         while await self._is_service_unchanged():
-            # Orchestra can scale an idle server to zero, and a call normally scales it up again. Within
-            # `routine_calls(True)`, the call fails with the cause ASLEEP instead. So the server is started
-            # only to fetch missing documents, and never just to refresh them.
-            with routine_calls(self.discovered is not None):
+            # Orchestra can scale an idle server to zero pods, and a call normally scales it up again. A
+            # "routine" call does not: it fails with the cause ASLEEP. So a server is scaled up to fetch
+            # missing documents, but never just to refresh them.
+            with routine_calls(is_routine=self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)
 
     async def _fetch(self) -> None:
         try:
             response = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
+            # `parse_response` applies the function to the body, in a thread if the body is large.
             self.discovered = await parse_response(response, self._parse_discovery)
         except (RemoteError, ValueError) as error:
             if isinstance(error, RemoteError) and error.why is FailureCause.ASLEEP:
@@ -114,6 +115,7 @@ class ApiServiceDocuments:
         self.openapi_fetched.set()
 
     def _parse_discovery(self, text: bytes) -> dict[str, Any]:
+        """Converts the server's APIResourceList to an APIVersionDiscovery."""
         return version_discovery(self.service.spec.version, parse_resources(text))
 
     async def _is_service_unchanged(self) -> bool:

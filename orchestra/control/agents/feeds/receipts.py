@@ -22,8 +22,9 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE, Informer
 
-# The update that tells an agent to keep the pods that it has. It replaces the node's pods in the snapshot.
-# Like the rest of the snapshot, it maps a key that is unique in the outbox to a serialized `Orders` message.
+# What the snapshot contains instead of the node's pods if the receipt is valid: "keep the pods that you
+# have". In the protocol, an `Order` is one update for an agent, and `Orders` is a batch of them. The key
+# "keeps-pods" only identifies this update in the outbox.
 KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
     "keeps-pods": agent.Orders(
         orders=[agent.Order(object=agent.OrderedObject(keeps_pods=True))]
@@ -34,9 +35,11 @@ KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
 class Receipts:
     """Issues and checks receipts, without decoding any pod.
 
-    No receipt is issued or accepted for a node while `may_lack_pods(node)` is True. In that state an empty
-    outbox does not prove that the agent has all its pods: the leader is holding a pod back until the node has
-    its NetworkPolicies, or the store was just restored from a backup, so the agent may delay starting pods.
+    No receipt is issued or accepted for a node while `may_lack_pods(node)` is True, because the node may then
+    lack a pod although its outbox is empty. That happens in two cases:
+
+    - The leader does not send a pod until the node has received the pod's NetworkPolicies.
+    - Shortly after the store was restored from a backup, agents delay pods with PersistentVolumeClaims.
     """
 
     def __init__(self, pods: Informer[core.Pod], may_lack_pods: Callable[[str], bool]) -> None:
@@ -47,13 +50,14 @@ class Receipts:
         """Sends a receipt, unless work is pending or the agent has it already.
 
         `id_` is the heartbeat's `receipt_id`. The receipt repeats it, to show which request it answers.
-        If the informer lags behind the last write, the receipt will not be valid later. The agent's next
-        heartbeat then gets a newer receipt.
+        If the informer has not seen the last status write yet, the digest is of outdated versions. That is
+        harmless: `is_valid` would reject it, and a later heartbeat gets a receipt with the new digest.
         """
         # `synced` means that the agent has applied the snapshot, and `is_idle` that all reports are written.
         if not session.synced or not session.pod_reports.is_idle or session.outbox.has_updates:
             return
         digest = self._digest(session.node)
+        # `session.receipt` is the last receipt that was sent in this session.
         if session.receipt != (id_, digest) and not self._may_lack_pods(session.node):
             session.receipt = id_, digest
             session.outbox.send(agent.MasterMessage(receipt=agent.Receipt(id=id_, digest=digest)))
@@ -68,6 +72,6 @@ class Receipts:
         )
 
     def _digest(self, node: str) -> bytes:
-        """Hashes the resource versions of a node's pods. That suffices: a change gives a pod a new one."""
+        """Hashes the resource versions of a node's pods. Any change to a pod changes its resource version."""
         revisions = sorted(self._pods.revisions_by_index(BY_NODE, node))
         return hashlib.blake2b(repr(revisions).encode(), digest_size=16).digest()

@@ -38,8 +38,8 @@ from orchestra.store.objects.extension_client import (
 _VERSIONS: Final = {"custom": ("v1beta2", "v1beta1"), "external": ("v1beta1",)}
 _CALL_SECONDS: Final = 10.0
 _ANSWER_BYTES_MAX: Final = 8 << 20
-# Polling tasks start this far apart, so that a master that has just taken over the controllers does not send
-# all its requests to an adapter at once.
+# Polling tasks start this far apart, so that an adapter does not get the requests of all autoscalers at once
+# when the controller starts.
 _SPACING_SECONDS: Final = 0.005
 
 
@@ -67,6 +67,7 @@ class AdapterPoller:
     def __init__(
         self, context: ControllerContext, targets: ScaleTargets, on_reading: Callable[[Key], None]
     ) -> None:
+        # The informer of APIServices.
         self.services = context.informers.of(API_SERVICE)
         # The client for requests to aggregated API servers.
         self._remote = context.objects.remote
@@ -123,8 +124,11 @@ class AdapterPoller:
             await asyncio.sleep(SYNC_SECONDS)
 
     def _service(self, api: str) -> apiregistration.APIService:
+        """Returns the available APIService of the "custom" or "external" metrics API. Raises: Unavailable."""
         group = f"{api}.metrics.k8s.io"
-        named = (self.services.get("", f"{version}.{group}") for version in _VERSIONS[api])
+        no_namespace = ""
+        named = (self.services.get(no_namespace, f"{version}.{group}") for version in _VERSIONS[api])
+        # `is_aggregated` means that the APIService points to another server, through `spec.service`.
         found = [each for each in named if each is not None and is_aggregated(each)]
         if not found:
             raise Unavailable(f"no APIService serves {group}: install an adapter for it")
@@ -145,7 +149,8 @@ class AdapterPoller:
         elif metric.type == "Object":
             described = source.describedObject
             group = group_of(described)
-            # For a Namespace, `described.name` is ignored: an autoscaler may only read its own namespace.
+            # A Namespace's metrics are at namespaces/NAME/metrics/METRIC. `described.name` is ignored,
+            # because an autoscaler may only read its own namespace.
             if (group, described.kind) == ("", "Namespace"):
                 object_path = ("metrics",)
             else:
@@ -153,7 +158,7 @@ class AdapterPoller:
                     f"{self._targets.resource(described).plural}.{group}".rstrip("."),
                     described.name,
                 )
-        path = "/".join(quote(part, "*:|") for part in (*object_path, source.metric.name))
+        path = "/".join(quote(part, safe="*:|") for part in (*object_path, source.metric.name))
         return f"{path}?{urlencode(sorted(each for each in query.items() if each[1]))}".rstrip("?")
 
     async def _fetch(
@@ -161,7 +166,8 @@ class AdapterPoller:
     ) -> list[tuple[str, int]]:
         service = self._service(api)
         root = f"/apis/{service.spec.group}/{service.spec.version}/namespaces/{metric_query.namespace}"
-        # AS_AGGREGATOR has the headers that identify the caller as system:kube-aggregator.
+        # `aggregated_server` takes the adapter's Service and TLS settings from the APIService. AS_AGGREGATOR
+        # has the headers that identify the caller as system:kube-aggregator.
         response = await self._remote.send(
             aggregated_server(service),
             "GET",

@@ -1,9 +1,9 @@
 """The latest CPU and memory usage ("load") of the pods that HorizontalPodAutoscalers scale.
 
 This takes the place of Kubernetes' metrics-server. An autoscaler *follows* the pods whose usage it needs. The
-gRPC server to which the nodes' agents connect (`control.agents`) asks each agent to measure the followed pods
-on its node, and stores the reports here. The data is only in the memory of the leader (the master that runs
-the controllers).
+node agents (like kubelets) connect to a gRPC server, in the package `control.agents`. That server asks each
+agent to measure the followed pods on its node, and stores the reports here. The data is only in the memory of
+the leader (the control plane server that runs the controllers).
 
 A *key* identifies an autoscaler: it is the key in the autoscaling controller's work queue.
 """
@@ -25,7 +25,7 @@ EXPIRY_NS: Final = 40 * NS_PER_SECOND
 class PodLoad:
     """One measurement of a pod."""
 
-    # The master's wall time when the report arrived. It counts as the end of the window below.
+    # The leader's wall time when the report arrived. The measurement is treated as taken at this time.
     at_ns: int
     # The length of the window over which the CPU usage is averaged.
     window_ns: int
@@ -97,7 +97,8 @@ class PodLoads:
     def subscribe(self, handler: Callable[[Hashable], None]) -> None:
         """Calls `handler` with an autoscaler's key when it should look at its pods without delay.
 
-        That is when one of them is first measured, or an agent reports a sharp rise in its usage.
+        That is when one of them is first measured, or when an agent's report flags that a pod's CPU or memory
+        usage has risen sharply. The agent decides what counts as sharp.
         """
         self._handlers.append(handler)
 

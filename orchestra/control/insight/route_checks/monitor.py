@@ -1,4 +1,4 @@
-"""Periodically checks all Ingresses, Gateways, Gateway API routes and Services (the "sites") for faults.
+"""Periodically checks all "sites" for faults. A site is an Ingress, a Gateway, a route or a Service.
 
 `insight/publisher.py` runs the monitor on the leader (the control-plane process that runs the controllers)
 while a user watches the overview, the dashboard's summary of the cluster. A sweep is one pass over all these
@@ -7,9 +7,9 @@ on which ports their pods listen. To limit its load, it yields to the event loop
 followed by a pause of twenty times its CPU time.
 
 An `Observation` is the result of one check. Its state BAD means that requests fail, and a lower `rank` is
-worse. Its `is_problem` is true if it is BAD, or a warning that is not marked as harmless or temporary. An
-entry point is an Ingress, a Gateway or a route. `InsightSources` bundles the parts of the control plane that
-the checks read. Its `hub` has the connections to the agents, and the informers.
+worse. Its `is_problem` says whether it is serious enough for the overview: BAD, or a major warning. An entry
+point is an Ingress, a Gateway or a Gateway API route. `InsightSources` bundles the parts of the control plane
+that the checks read. Its `hub` is the server to which the agents connect, which also holds the informers.
 """
 
 import asyncio
@@ -92,7 +92,7 @@ class SiteMonitor:
             await self._publish(await self._sweep(sockets_max_age_seconds))
             self._began = began
             self._sweep_seconds = loop.time() - began
-            # The CPU time includes that of other tasks during the sweep, so a busy master pauses longer.
+            # The CPU time includes that of other tasks during the sweep, so a busy leader pauses longer.
             self._paused_until = loop.time() + min(
                 (time.thread_time() - cpu_time_before) * _PAUSE_FACTOR, _PAUSE_SECONDS_MAX
             )
@@ -138,7 +138,7 @@ class SiteMonitor:
         bad: list[SiteProblem] = []
         warnings: list[SiteProblem] = []
         for namespace in sorted(found):
-            # Lets other tasks run. With `for_response`, this task does not then queue behind the controllers.
+            # Lets other tasks run. `for_response` uses the time slice of API responses, not the controllers'.
             await yield_if_due(for_response=True)
             ordered = sorted(found[namespace], key=lambda it: (it.observation.state != pb.BAD, it.subject))
             kept = problems[namespace] = ordered[:_PROBLEMS_MAX]
@@ -161,13 +161,13 @@ async def _worst_problem(
     """
     worst = next((each for each in entry.observations if each.is_problem), None)
     culprit = None
-    # `is_ours` says that Orchestra's own HTTP proxy serves `entry`. Other controllers' backends are not
-    # checked, because they may have a special meaning, as the port "use-annotation" has for AWS's controller.
+    # `is_ours` says that Orchestra's own HTTP proxy serves `entry`. Otherwise its backends are not checked,
+    # because another ingress controller may accept backends that name no real Service or port.
     if not entry.is_ours:
         return worst
     for rule in entry.rules:
         for backend in rule.backends:
-            # `is_proxied` also checks that no NetworkPolicy blocks the proxy's requests.
+            # With `is_proxied`, a NetworkPolicy that blocks the proxy's requests also counts as a problem.
             found = await services.check_backend(backend, is_proxied=True)
             if found.is_problem and (worst is None or found.rank < worst.rank):
                 worst = replace(found, text=f"{rule} leads to the Service {backend.service}. {found.text}")

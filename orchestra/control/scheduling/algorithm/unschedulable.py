@@ -10,9 +10,9 @@ several calls of `pods_to_retry`, which the scheduler makes between its scheduli
 
 The `SchedulingCycle` runs the filters and scores. Its `fits` says whether any node passes all filters, and
 its `choose` picks a node or reports the `reasons` why none fits. Its `view` is the scheduler's model of the
-cluster. `view.version` grows with each change that may affect a filter. `view.openings.position` grows only
-with changes that may free capacity, unlike placing a pod. "Rules" are pod affinity, anti-affinity and
-topology spread, and `view.topology` counts the pods that match them.
+cluster. `view.version` grows with each change that may affect a filter. An "opening" is a change that may
+free capacity: any change of a node or its pods, except a new pod. `view.openings.position` counts openings.
+"Rules" are pod affinity, anti-affinity and topology spread; `view.topology` counts the pods that match them.
 """
 
 from collections.abc import Callable, Iterator
@@ -37,13 +37,13 @@ REST_LIMIT_NS: Final = 5000 * NS_PER_MS
 class _ShapeGroup:
     """Unschedulable pods that fit the same nodes."""
 
-    # The pods' shape, reduced to the fields that currently keep them from being scheduled.
+    # The shape that the pods share, after `add` has removed their rules or their unused labels.
     shape: PodShape
     # The last reported rejection reasons, each with its number of nodes.
     reasons: tuple[tuple[str, int], ...]
     # Whether nodes have changed since `reasons` was computed.
     is_outdated: bool = False
-    # The keys of the pods' labels that `shape` omits, because no rule used them when the pods were added.
+    # The label keys that `add` has removed from `shape`, because no rule used them at the time.
     dropped_label_keys: set[str] = field(default_factory=set)
     # Each pod's item in `order`, by the pod's key.
     pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
@@ -83,6 +83,7 @@ class UnschedulablePods:
         """Adds a pod that was just found unschedulable. `rank` is its (-priority, order of arrival)."""
         self._remove_from_group(key)
         without_rules = without_inter_pod_rules(shape)
+        # If the pod would fit without its rules, then only those keep it from being scheduled.
         is_excluded_by_rules = self._cycle.fits(without_rules)
         labels = shape.labels
         # Drop what does not affect the outcome, such as labels that no rule reads, so that groups are large.
@@ -131,8 +132,8 @@ class UnschedulablePods:
     def pods_to_retry(self) -> Iterator[tuple[str, bool]]:
         """Yields (key, fits) for each pod to retry.
 
-        A pod that does not fit is retried to update the reasons in its PodScheduled condition, or to put it
-        into another group.
+        A pod with `fits` False is retried either to update the reasons in its PodScheduled condition, or so
+        that the scheduler calls `add` for it again, which regroups it.
         """
         view = self._cycle.view
         began_ns = self._now_ns()
@@ -175,9 +176,10 @@ class UnschedulablePods:
             return None
         while (item := heappop(group.order)) != group.pods.get(item[2]):
             continue
-        self._remove_from_group(item[2])
-        self._released[item[2]] = group
-        return item[2]
+        _, _, key = item
+        self._remove_from_group(key)
+        self._released[key] = group
+        return key
 
     def _remove_from_group(self, key: str) -> None:
         group = self._group_of.pop(key, None)

@@ -4,8 +4,9 @@
 status may lag. The transaction that deletes the pod also writes each budget's status, and fails if a budget
 has changed since it was read. So if two evictions have counted the same pods, only one succeeds.
 
-A `ReservationSet` is what gets added to the pod's transaction: writes of other objects (`acquired`), and
-checks that objects are unchanged (`preconditions`).
+A `ReservationSet` is what gets added to the pod's transaction. Here its `acquired` are the writes of the
+budgets, and its `preconditions` check that objects are unchanged. To "charge" an eviction to a budget is to
+check that the budget allows it, and to write the budget's status as it will be without the pod.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -39,8 +40,8 @@ if TYPE_CHECKING:
 
 RETRY_AFTER_MS = 1000
 _REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
-# The transaction also checks that up to this many of the pods that must stay healthy are unchanged. A
-# transaction may have 128 comparisons in all.
+# A budget requires `desiredHealthy` other pods to stay healthy, so the transaction checks that those pods are
+# unchanged. It checks at most this many, because a transaction may have only 128 comparisons in all.
 COMPARED_PODS_MAX = 96
 
 
@@ -83,10 +84,17 @@ class Evictor:
 
         Raises: TooManyRequests if a budget forbids the eviction; BadRequest.
         """
-        # The arguments are the kind, the pod as it is to be stored (`request.obj`), the pod as it is stored
-        # now, and the subresource, then options.
-        request = DeleteWrite(POD, copy_of(pod), pod, "eviction", is_dry_run(options), write_options, options)
-        # Skip webhooks and admission policies if `ObjectStore.evict` has already run them on the Eviction.
+        request = DeleteWrite(
+            POD,
+            obj=copy_of(pod),
+            old=pod,
+            subresource="eviction",
+            dry_run=is_dry_run(options),
+            write_options=write_options,
+            delete_options=options,
+        )
+        # `is_reviewed` makes the write skip webhooks and admission policies. Unless `cause.is_delete`,
+        # `ObjectStore.evict` has already run them on the Eviction object.
         request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
@@ -95,8 +103,8 @@ class Evictor:
             try:
                 request.reservations = await self._charge_budgets(pod)
             except TooManyRequests as error:
-                # Check the DeleteOptions' preconditions first. A caller that meant another pod of this name
-                # should get that error, and not wait for this pod's budget.
+                # `prepare` raises if the DeleteOptions' preconditions fail. A caller that meant another pod
+                # of this name should get that error, and not wait for this pod's budget.
                 request.prepare(self._clock.wall_ns())
                 if write_options.strict:
                     # `strict` is set for an eviction through the REST API. Kubernetes' clients compare the
@@ -108,7 +116,7 @@ class Evictor:
 
     async def _charge_budgets(self, pod: core.Pod) -> ReservationSet:
         """Charges the eviction to each budget that selects the pod. Raises: TooManyRequests."""
-        # `no_other_budgets` is a precondition: no budget was created or changed since this read.
+        # `current` lists the objects, and also returns a precondition: none was created or changed since.
         found, no_other_budgets = await self._lister.current(
             Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace)
         )
@@ -174,7 +182,7 @@ async def custom_replicas(
     read: reads an object by kind, namespace and name, and returns None if it does not exist.
     """
     # An ordered set of (the owner's resource, namespace, name). A `Resource` is one API version of a kind,
-    # here the version in the owner reference. `resource.stored` is the `Kind` itself.
+    # which `kinds.named` looks up. `resource.stored` is the version-independent `Kind`, which `read` takes.
     named: dict[tuple[Resource, str, str], None] = {}
     for pod in pods:
         for owner in pod.metadata.ownerReferences:
@@ -187,8 +195,10 @@ async def custom_replicas(
         if (obj := await read(referenced.stored, namespace, name)) is not None:
             # Each version of a custom kind has its own specReplicasPath. Prefer the version in which the
             # object is stored: it needs no conversion, so no conversion webhook can delay an eviction.
-            stored = kinds.named(obj.apiVersion, obj.kind)
-            version = cast("CustomVersion", stored if stored and stored.scalable else referenced)
+            stored_version = kinds.named(obj.apiVersion, obj.kind)
+            version = cast(
+                "CustomVersion", stored_version if stored_version and stored_version.scalable else referenced
+            )
             found[obj.metadata.uid] = version.replicas(obj)
     return found
 

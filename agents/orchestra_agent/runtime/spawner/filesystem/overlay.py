@@ -15,8 +15,9 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 def make_like_host(layer: str, path: str) -> None:
     """Creates a directory in a layer. It and its parents get the same mode and owner as on the host.
 
-    The host's own file system can be a lower layer of the overlay, and a directory gets its mode and owner
-    from the highest layer that has it. So a plain mkdir of `{layer}/tmp` would hide the mode 1777 of /tmp.
+    In Orchestra, a container without an image has the host's `/` as its lowest layer. In an overlay, a
+    directory has the mode and owner that it has in the highest layer. So after a plain mkdir of
+    `{layer}/tmp`, the container's /tmp would no longer have the host's mode 1777.
     """
     prefix = ""
     for part in path.strip("/").split("/"):
@@ -39,7 +40,7 @@ def make_upper(directory: str) -> None:
     try:
         os.mkdir(directory)
     except FileExistsError:
-        # Left by a start that failed.
+        # An earlier attempt to start the container has failed, and left the directory behind.
         remove_upper(directory)
         os.mkdir(directory)
     os.mkdir(f"{directory}/work")
@@ -48,7 +49,7 @@ def make_upper(directory: str) -> None:
 
 
 def remove_upper(directory: str) -> None:
-    """Removes a writable layer in which no program has run."""
+    """Removes `directory` and everything in it. It is for layers that no container has written to."""
     for folder, folders, files in os.walk(directory, topdown=False):
         # The real subdirectories are gone by now, but os.walk also lists links to directories there.
         for name in (*files, *(name for name in folders if os.path.islink(f"{folder}/{name}"))):
@@ -69,7 +70,7 @@ def mount_overlay(target: str, lower: list[str], upper: str, options: str, name:
         fds.extend(os.open(path, os.O_PATH | os.O_CLOEXEC) for path in (upper, *lower))
         writable, *layers = (f"/proc/self/fd/{fd}" for fd in fds)
         data = f"lowerdir={':'.join(layers)},upperdir={writable}/upper,workdir={writable}/work"
-        syscalls.mount(name, target, "overlay", 0, f"{data},{options}" if options else data)
+        syscalls.mount(name, target, "overlay", flags=0, data=f"{data},{options}" if options else data)
     finally:
         for fd in fds:
             os.close(fd)

@@ -1,8 +1,7 @@
 """Compares the host names of the Gateway API's listeners and routes.
 
-A host name is an exact name, a wildcard "*.SUFFIX" that matches any number of labels, or "" for all names.
-The Gateway controller uses these functions, and so does the code in `control/insight` that checks routes and
-shows them to users.
+A host name is an exact name, a wildcard "*.SUFFIX" whose "*" stands for one or more DNS labels, or "" for all
+names. The main user of these functions is the Gateway controller.
 """
 
 from collections.abc import Container, Iterator
