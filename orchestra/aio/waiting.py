@@ -35,7 +35,8 @@ async def run_to_completion(work: Awaitable[T]) -> T:
         await asyncio.gather(running, return_exceptions=True)
         raise
     finally:
-        # An error's traceback refers to this frame, and the cycle would keep the work's data in memory.
+        # An exception's traceback refers to this frame, whose `running` refers to the exception. That
+        # reference cycle would keep the work's data in memory until the next garbage collection.
         del running, work
 
 

@@ -1,8 +1,7 @@
 """The working files of a build: a scratch folder that is removed afterwards, and a cache for later builds.
 
-Builds of container images (`images/building`) use it. So does `orchestra/hosts`, which installs Orchestra on
-machines, for the software that it downloads and packs. The cache has one subfolder for each kind of entry,
-and evicts the least recently used entries.
+A build makes either a container image, or the archives from which Orchestra is installed on other machines.
+The cache has one subfolder for each kind of entry, and evicts the least recently used entries.
 """
 
 import contextlib
@@ -40,7 +39,11 @@ class BuildWorkspace:
         return path
 
     def add_to_cache(self, source: Path, cached: Path, count_max: int) -> None:
-        """Moves a file or a folder to its `cache_path`, and keeps at most `count_max` of its kind."""
+        """Moves `source` to `cached`, a result of `cache_path`.
+
+        Then it evicts entries from the cache's subfolder that contains `cached`, until at most `count_max`
+        remain.
+        """
         cached.parent.mkdir(exist_ok=True)
         try:
             source.rename(cached)

@@ -1,8 +1,8 @@
 """Reads facts about the machine from /proc and /sys, and builds the parts of the Node object from them.
 
-These are the capacity, labels, addresses, some conditions, nodeInfo, and the current resource usage. The main
-caller is `daemon/node_status.py`. An `isolation` parameter is the container runtime's mode: `NAMESPACES`, or
-another value if containers are plain process groups.
+These are the capacity, labels, addresses, some conditions, nodeInfo, and the current resource usage. The node
+agent (Orchestra's kubelet) reports them. An `isolation` parameter is the container runtime's mode. It is
+`NAMESPACES` if containers get their own Linux namespaces. Otherwise they run as ordinary processes.
 """
 
 import os
@@ -86,14 +86,14 @@ def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
 
 def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[str, str]) -> dict[str, str]:
     """Returns the node's labels. `cgroup_version` is 0 without cgroups. `user_labels` override the others."""
-    # This describes what programs must be built for to run here: the CPU platform, Python and the C library.
+    # The CPU platform, the Python version and the C library that programs must be built for to run here.
     build_target = own_target()
     found = {
         "kubernetes.io/hostname": name,
         "kubernetes.io/os": "linux",
         "kubernetes.io/arch": build_target.platform.architecture,
-        # The node's versions of Python and of the C library. `orchestra push`, which makes an image from a
-        # folder, builds Python packages for them.
+        # Labels with the Python version and the C library. `orchestra push`, which builds container images,
+        # reads them so that an image's Python packages work on this node.
         **build_target.to_labels(),
         # This label tells whether the node isolates its containers with namespaces.
         RUNTIME_LABEL: isolation,
@@ -102,10 +102,10 @@ def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[
     if build_target.platform.variant:
         # The version of 32-bit Arm, such as v7.
         found[VARIANT] = build_target.platform.variant
-    # An agent that is not root on the host publishes its uid there, and how many user ids its user namespace
-    # has for containers.
+    # A rootless agent, which an ordinary user has started, publishes that user's uid.
     if user := user_ids.host_uid():
         found[USER_LABEL] = str(user)
+    # It also publishes how many uids are mapped in its user namespace. Containers can run only as those.
     if user_ids.agent_namespace.count:
         found[IDS_LABEL] = str(user_ids.agent_namespace.count)
     if board := label_value(model()):
@@ -140,7 +140,8 @@ def addresses(name: str, address: str) -> list[core.NodeAddress]:
 def network_condition(address: str, is_assigned: bool, now_ns: int) -> core.NodeCondition:
     """Returns the Node condition NetworkUnavailable. `is_assigned` is whether the machine has `address`.
 
-    While no interface has that IP address, pods that serve ports in the node's network are not started.
+    While no interface has that IP address, a pod is not started if it shares the node's network namespace (as
+    with hostNetwork) and one of its containers lists `ports`.
     """
     now = time_from_ns(now_ns)
     return core.NodeCondition(
@@ -250,7 +251,7 @@ class LoadMeter:
 
 
 def base_environment() -> dict[str, str]:
-    """Returns the environment variables that containers inherit from the agent, such as PATH."""
+    """Returns default environment variables for containers. Most, such as PATH, are copied from the agent."""
     names = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
     found = {name: os.environ[name] for name in names if name in os.environ}
     found.setdefault("PATH", os.defpath)

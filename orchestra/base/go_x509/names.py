@@ -8,11 +8,13 @@ from orchestra.base.go_x509.der import Malformed
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 
+# Labels of visible ASCII characters other than the dot, separated by dots.
 _DOMAIN: Final = re.compile(r"[!-\-/-~]+(?:\.[!-\-/-~]+)*")
 _HOST: Final = re.compile(r"[a-z0-9_][a-z0-9_-]*(?:\.[a-z0-9_][a-z0-9_-]*)*")
 # The two forms of a mailbox's local part. Source: RFC 2821, §4.1.2.
 _QUOTED_MAILBOX: Final = re.compile(r'"((?:[^\0\t\n\r"\\]|\\[^\0\n\r])*)"@(.*)', re.DOTALL)
 _PLAIN_MAILBOX: Final = re.compile(r"((?:[0-9A-Za-z!#$%&'*+/=?^_`{|}~.-]|\\.)+)@(.*)", re.DOTALL)
+# The parts of a URI.
 _SCHEME: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _USER: Final = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
@@ -21,7 +23,7 @@ _PORT: Final = re.compile(r"(?::[0-9]*)?")
 
 
 def parse_ip(text: str) -> IpAddress | None:
-    """Parses an IP address without a zone. Returns None for any other text."""
+    """Parses an IP address. Returns None for any other text, and for an IPv6 zone as in `fe80::1%eth0`."""
     try:
         return None if "%" in text else ipaddress.ip_address(text)
     except ValueError:
@@ -93,7 +95,7 @@ def _is_uri_host(host: str) -> bool:
 
 
 def matches_host(name: str, host: str) -> bool:
-    """Whether a DNS name of a certificate is valid for a host. A wildcard is the whole first label."""
+    """Whether a certificate's DNS name is valid for a host. `*.a.com` matches `b.a.com`, not `c.b.a.com`."""
     name = name.lower()
     host = host.lower()
     plain = host.removesuffix(".")

@@ -2,7 +2,7 @@
 
 It resembles `etcdctl member`. The masters (control plane servers) form one Raft group, of which each is a
 "member". A "learner" is a member that receives the log but does not vote. A member is `active` if the leader
-has heard from it recently, and only the leader sets that field. `cluster-info` and `doctor` reuse the list.
+has heard from it recently, and only the leader sets that field.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from orchestra.pb import api_v1_pb2 as api
 # How long to wait for one particular master's answer.
 _MASTER_TIMEOUT_SECONDS = 2.0
 _OUTPUT_FORMATS = ("json", "name", "wide", "yaml")
-_OUTPUT = Flag("output", "The output format: json, yaml, name or wide.", "o")
+_OUTPUT = Flag("output", "The output format: json, yaml, name or wide.", short="o")
 
 
 def _member_argument(session: Session) -> str:
@@ -101,15 +101,15 @@ async def fetch_members_with_health(session: Session) -> api.MembersResponse:
         *(fetch_members_from(session, member.api_address) for member in addressable)
     )
     for view in filter(None, responses):
-        # `response` may come from a master that has lost contact with the leader, so another of these answers
-        # may still be the leader's.
+        # The master that sent `response` may have lost contact with the leader. If the leader is among the
+        # masters that were just asked, use its answer.
         if any(member.leader and member.active for member in view.members):
             return view
     for member, view in zip(addressable, responses, strict=True):
         member.active = view is not None
         own_entry = next((each for each in view.members if each.id == member.id), None) if view else None
         if own_entry is not None:
-            # A member's own report of its trouble, such as a full disk.
+            # The member's own report of a problem, such as a full disk: a code (`reason`) and a sentence.
             member.reason = own_entry.reason
             member.problem = own_entry.problem
     return response
@@ -123,8 +123,8 @@ async def fetch_members_from(session: Session, address: str) -> api.MembersRespo
         async with Client(address, retry_seconds=0, credentials=session.credentials) as client:
             return await client.members(timeout=_MASTER_TIMEOUT_SECONDS)
     except Unauthorized:
-        # A user without credentials is trusted only by a master on the same machine. So this master is
-        # running, but discloses nothing.
+        # A master accepts a client without credentials only if both are on the same machine. The refusal
+        # still shows that this master is running, so it counts as an answer, with no members.
         return api.MembersResponse()
     except ApiError:
         return None
@@ -154,9 +154,8 @@ async def _add(session: Session) -> int:
     added = find_member(response, response.added)
     suffix = " as learner" if added.learner else ""
     session.print_line(f"Member {added.id} ({new}) added to cluster {response.cluster}{suffix}")
-    api_addresses = (
-        ",".join(m.api_address for m in response.members if m.api_address) or session.settings.server
-    )
+    configured_addresses = session.settings.server
+    api_addresses = ",".join(m.api_address for m in response.members if m.api_address) or configured_addresses
     session.print_line(
         f"Start it with:\n  orchestra master --name {new} --listen HOST:PORT "
         f"--peer-listen {options.peer_addresses[0]} --join {api_addresses}"
@@ -208,6 +207,7 @@ async def _move_leader(session: Session) -> int:
     if target is not None and target.leader:
         session.print_line(f"Member {target.id} ({target.name}) leads already")
         return 0
+    # Without a member's ID, the leadership goes to the most up-to-date master.
     response = await client.move_leader(target.id if target else "")
     new = next((member for member in response.members if role(member) == "leader"), None)
     if new is None or (old is not None and new.id == old.id):

@@ -1,11 +1,12 @@
-"""Reports which images, volumes and custom objects a backup file contains, and which are missing from it.
+"""Reports which images, volumes and custom resources a backup file contains, and which are missing from it.
 
-A backup is a snapshot of the cluster's key-value store, followed by an optional archive (the annex). The
-annex has the blobs of the images that were pushed to the cluster's own registry, and the data of volumes. The
-names of these items begin with BACKUP_ITEM_PREFIX for images, and with VOLUMES_PREFIX for volumes.
+Unlike Kubernetes, Orchestra has a built-in image registry, and a built-in provisioner that keeps the data of
+volumes on the nodes. A backup is a snapshot of the cluster's key-value store, followed by an optional archive
+(the annex) with those images and that data. The name of an item in the annex begins with BACKUP_ITEM_PREFIX
+for an image's blob or manifest, and with VOLUMES_PREFIX for a volume.
 
-This module compares the annex with the images and volumes that the snapshot lists. `worker.py` and the
-`orchestra snapshot` commands call it. It does blocking I/O.
+This module compares the annex with the images and volumes that the snapshot lists. It is called after a
+scheduled backup, and by the `orchestra snapshot` commands. It does blocking I/O.
 """
 
 from contextlib import closing
@@ -29,15 +30,16 @@ from orchestra.store.replication.backups.backup import store_in_backup
 class Count(NamedTuple):
     """How much of one category, images or volumes, a backup contains."""
 
-    # How many are in the annex, and how many the snapshot of the store lists.
+    # How many of them the annex has.
     held: int
+    # How many of them the snapshot of the store lists, and the annex should therefore have.
     known: int
     # The size of their data in the annex.
     bytes: int
 
 
 class Contents(NamedTuple):
-    """The images, the volumes and the custom objects of a backup."""
+    """The images, the volumes and the custom resources of a backup."""
 
     images: Count
     volumes: Count
@@ -52,13 +54,13 @@ def contents_of(file: Path) -> Contents:
     # This loads the snapshot into a key-value store in memory.
     store = store_in_backup(file)
     with closing(Annex(SystemDisk(), file)) as annex:
-        # The pieces are the blobs and manifests of images. An item's `problem` is why it could not be saved.
-        pieces = annex.items(BACKUP_ITEM_PREFIX)
+        # An item's `problem` is why its data could not be saved, and is empty if it was saved.
+        image_items = annex.items(BACKUP_ITEM_PREFIX)
         volumes = annex.items(VOLUMES_PREFIX)
-    # The image registry's records. Their `kind` tells whether each is for a blob, a manifest or a tag (TAGS).
+    # The store has one record for each blob, manifest and tag in the image registry.
     records = image_records_in(store)
-    failed = {each.name: each.problem for each in pieces if each.problem}
-    held = {each.name for each in pieces} - failed.keys()
+    failed = {each.name: each.problem for each in image_items if each.problem}
+    held = {each.name for each in image_items} - failed.keys()
     # Only the manifests say which tag needs which blob, and they are not read here. So if one blob of a
     # repository is missing, all its tags count as missing.
     lacking = {each.repository for each in records if BACKUP_ITEM_PREFIX + each.digest not in held}
@@ -74,7 +76,7 @@ def contents_of(file: Path) -> Contents:
             problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {item.problem}")
     names = _volume_items(store) | {each.name for each in volumes}
     return Contents(
-        Count(sum(each.repository not in lacking for each in tags), len(tags), _bytes(pieces)),
+        Count(sum(each.repository not in lacking for each in tags), len(tags), _bytes(image_items)),
         Count(sum(not each.problem for each in volumes), len(names), _bytes(volumes)),
         problems,
         _custom_objects(store),
@@ -101,8 +103,8 @@ def _volume_items(store: KvStateMachine) -> set[str]:
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs
     # `encode_for_client` returns a stored object as protobuf bytes.
     volumes = (storage.PersistentVolume.FromString(encode_for_client(PERSISTENT_VOLUME, kv)) for kv in stored)
-    # `backup_entry_for` returns None for a volume whose data Orchestra does not store. Otherwise the result's
-    # `item` is the volume's name in the annex.
+    # `backup_entry_for` returns None for a volume that backups leave out, such as one that the built-in
+    # provisioner did not create. Otherwise the result's `item` is the volume's name in the annex.
     return {saved.item for saved in map(backup_entry_for, volumes) if saved}
 
 

@@ -2,5 +2,5 @@
 
 `machine_networks` finds the ranges that are in use on this machine, and `range_choice` picks free ones for a
 new cluster. `cluster_ranges` loads or stores the ranges when a master (a control plane server) starts, and
-follows later changes.
+watches the stored ranges for changes.
 """

@@ -3,8 +3,8 @@
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself. A node's "agent" is its daemon, like the kubelet.
 
-In Kubernetes, a client can split a large list into parts ("shards") and request just one. `ShardInfo` belongs
-to that feature, and Orchestra never sets it.
+`ShardInfo` belongs to Kubernetes' sharded lists, in which a client requests only the subset of the objects (a
+"shard") that a selector picks. Orchestra has the message for compatibility, and never sets it.
 """
 
 from collections.abc import Mapping
@@ -49,6 +49,7 @@ REQUEST_DOCS: Mapping[str, Mapping[str, str]] = {
         "": "Details about the object of a request, and about the failure.",
         "causes": "The individual causes of the failure.",
         "group": "The object's API group.",
+        # As in Kubernetes, this is usually a resource name ("pods"), but a kind ("Pod") in an Invalid error.
         "kind": "The object's resource, or its kind if it is invalid.",
         "name": "The object's name.",
         "retryAfterSeconds": "How long the client should wait before it tries again.",

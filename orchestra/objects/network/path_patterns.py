@@ -2,18 +2,19 @@
 
 Rules of Ingresses and HTTPRoutes can match paths by such a pattern. If a pattern is invalid, the requests
 that were meant for its rule must not fall through to the next rule, and so to another backend. The rule is
-therefore *widened*: it returns an error for every path that begins with the pattern's literal prefix.
-`serving_order` keeps a widened rule from hiding the rules of other namespaces.
+therefore *widened*: it is replaced by a rule that answers with an HTTP error for every path that begins with
+the pattern's literal prefix. For example, the invalid `/api/(` gives errors for all paths under `/api/`.
+A widened rule *hides* a later rule if it takes all of that rule's requests; see `serving_order`.
 
-Rules are widened in two places. The control plane does it for patterns that the RE2 library rejects. The
-daemon on each node does it for those that HAProxy, the proxy that serves the rules, rejects.
+Orchestra serves the rules with HAProxy. The control plane widens the rules whose patterns the RE2 library
+rejects, and the node agent (Orchestra's kubelet) widens those whose patterns HAProxy rejects.
 """
 
 import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-# A longer prefix is truncated, so that it stays within all of HAProxy's limits.
+# A longer prefix is truncated, so that HAProxy does not reject the widened rule as too long.
 PREFIX_CHARS_MAX: Final = 256
 
 # The syntax at the start of a pattern that matches no text: `(?i)`, `(?:` and `^`.
@@ -95,16 +96,18 @@ def serving_order(rules: Sequence[RuleOutline]) -> list[int]:
     """
     namespaces = [each.source.partition("/")[2].partition("/")[0] for each in rules]
     starts = [each.start.rstrip("/").lower() for each in rules]
-    # For the start of each widened rule, up to two indexes of valid rules that it would hide: the last such
-    # rule, and then the last one whose namespace differs from that rule's. Whichever namespace the widened
-    # rule is in, the last hidden rule of another namespace is one of these two.
+    # The keys are the starts of the widened rules. Each value has at most two indexes of valid rules that a
+    # widened rule with this start would hide:
+    #   1. the last such rule;
+    #   2. the last such rule that is in another namespace than 1.
+    # The widened rule has to move behind 1, or behind 2 if 1 is in its own namespace.
     hidden: dict[str, list[int]] = {starts[index]: [] for index, each in enumerate(rules) if each.is_widened}
     for index in reversed(range(len(rules))):
         if rules[index].is_widened:
             continue
-        # A widened rule counts as hiding this rule if its start is one of these three. They are the starts
-        # that this rule could get if it were widened itself. For example, `literal_prefix` returns "/ab" for
-        # `/ab.*`, "/a" for `/ab?`, and "" for `/ab|/c`.
+        # This valid rule counts as hidden by a widened rule that has the same start, the same start without
+        # its last character, or an empty start. These are the three results that `literal_prefix` can have
+        # for a pattern that begins with `/ab`: "/ab" for `/ab.*`, "/a" for `/ab?`, and "" for `/ab|/c`.
         for start in (starts[index], starts[index][:-1].rstrip("/"), ""):
             last = hidden.get(start)
             if last is not None and len(last) < 2 and (not last or namespaces[last[0]] != namespaces[index]):

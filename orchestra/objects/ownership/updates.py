@@ -1,17 +1,21 @@
 """Computes the managed fields after a create, an update or a patch, that is, any write but an apply.
 
 The write's field manager becomes the owner of the fields that it changes, and their previous owners lose
-them. `recording.py` calls this module. *Entries* are the parsed metadata.managedFields, as a dict whose key
-is an `Owner`: the manager, operation, API version and subresource. A `WriteScope` describes the write: its
-manager, its subresource, its API version (`form`) and its Unix time (`seconds`).
+them. *Entries* are the parsed metadata.managedFields, as a dict whose key is an `Owner`: the manager,
+operation, API version and subresource. A `WriteScope` describes the write: its manager, its subresource, its
+API version (`form`) and its Unix time (`seconds`).
 
 A `VersionForm` is one API version of the object's kind. Its `message` is that version's protobuf class, and
 `from_stored` converts a stored object to it. `layout_in` returns the version's schema for server-side apply,
 which says, for example, which lists are atomic.
 
-A `Schema` describes how a protobuf message maps to JSON, and `direct` has its `Field`s by number. A field is
-`always_written` if Kubernetes' JSON has it even when it is unset, and `atomic` if one manager owns its whole
-value. It has a `schema` only if its value, or each of its items, is a nested object.
+A `Schema` describes how a protobuf message maps to JSON. `Schema.direct` maps each protobuf field number to a
+`Field`, which has these attributes:
+- `always_written`: Kubernetes' JSON has the field even when it is unset;
+- `plain`: the field is not a pointer in Kubernetes' Go type, so its zero value means that it is unset;
+- `inline`: in JSON, the field's own fields appear directly in the parent object;
+- `atomic`: one manager owns the whole value;
+- `schema`: the `Schema` of its value or of its items, or None if these are not nested objects.
 """
 
 from typing import Any
@@ -44,17 +48,18 @@ def entries_after_update(
             layout_in(form), *_differing_json(schema_of(form.message), before, form.from_stored(new))
         )
 
-    # `changes_in(api_version)` returns the result of `compare` for that version, or None if it is not served.
+    # `changes_in(api_version)` calls `compare` for that API version. It returns None if the API server no
+    # longer serves the version.
     changes_in = scope.in_each_version(compare)
-    # All owners lose the fields that the write changes or removes.
-    new_entries, _ = release_changed_fields(entries, changes_in)
+    # All owners lose the fields that the write changes or removes. Conflicts only matter to an apply.
+    new_entries, _conflicts = release_changed_fields(entries, changes_in)
     version = scope.form.api_version
     own_changes = changes_in(version)
     # `written` has the added and changed fields. `ownable` drops the metadata fields that no manager can own.
     written = own_changes and ownable(own_changes.written)
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)
-        before = entries.get(owner, ManagedEntry(version, {}))
+        before = entries.get(owner, ManagedEntry(api_version=version, fields={}))
         fields = field_sets.union(new_entries[owner].fields, written) if owner in new_entries else written
         new_entries[owner] = before.with_fields(fields)._replace(seconds=scope.seconds)
     # This merges the oldest Update entries if there are too many.
@@ -82,8 +87,8 @@ def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any],
         # A list that is neither a map (by `map_keys`) nor a set is atomic.
         if field.is_list and old_value and new_value and not (field.map_keys or field.list_set):
             old_value, new_value = _shorten_atomic_lists(old_value, new_value)
-        # A nested object is compared field by field only if both sides have it in their JSON. An unset one is
-        # in the JSON too if it is inlined, or if Go writes it as an empty struct (`plain` means no pointer).
+        # A nested object is compared field by field only if both the old and the new JSON have it. Even an
+        # unset one counts as present if it is inlined, or if Kubernetes writes it as `{}`.
         is_in_both = (
             field.inline
             or (field.plain and field.always_written)

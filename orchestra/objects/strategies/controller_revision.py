@@ -9,7 +9,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import apps
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `kubectl explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "ControllerRevision": {
         "": "One pod template in the history of a StatefulSet or a DaemonSet.",
@@ -28,7 +28,7 @@ class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
     def validate(self, errors: FieldErrors, obj: apps.ControllerRevision) -> None:
         from orchestra.objects.workloads.controller_revisions import patch_in
 
-        errors.at_least("revision", obj.revision, 0)
+        errors.at_least("revision", obj.revision, minimum=0)
         # `patch_in` parses the field `data`, and returns None unless it is a JSON object.
         if patch_in(obj) is None:
             errors.required("data", "a JSON object")

@@ -1,6 +1,6 @@
 """Sets of completion indexes of an Indexed Job, written as in `status.completedIndexes`: `1,3-5,7`.
 
-The Job controller and the validation of Jobs use them. A range takes as much memory as a single index.
+The Job controller and the validation of Jobs use them. A range such as `0-99999` is never expanded in memory.
 """
 
 import re

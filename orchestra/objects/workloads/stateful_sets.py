@@ -34,5 +34,6 @@ def add_claims(spec: core.PodSpec, templates: Sequence[storage.PersistentVolumeC
     for template in templates:
         name = template.metadata.name
         volume = next((v for v in spec.volumes if v.name == name), None) or spec.volumes.add(name=name)
+        # In protobuf, the fields for a volume's type, such as `emptyDir`, are nested in `volumeSource`.
         volume.volumeSource.Clear()
         volume.volumeSource.persistentVolumeClaim.claimName = claim_name(template, pod_name)

@@ -1,13 +1,13 @@
 """etcd-style leases of the key-value store: their replicated records, and the leader's deadlines.
 
-A `Lease` is part of the replicated state: it has the lease's keys, and its remaining time as the Raft leader
-last wrote it to the log. Deadlines are not replicated. Only the leader's "lessor" (`store/kv/lessor.py`)
-keeps them, by its own monotonic clock, and proposes expiries to the log. A new leader starts each lease with
-the `remaining_seconds` of its record.
+A `Lease` is part of the replicated state. Its deadline is not: only the Raft leader keeps deadlines, by its
+own monotonic clock, in a component called the "lessor". When a deadline passes, the lessor proposes a Raft
+log entry that ends the lease.
 
-`remaining_seconds` begins as the full time to live, and the lessor occasionally lowers it to the time that is
-really left. A renewal moves the deadline. If `remaining_seconds` has been lowered, the renewal also resets it
-to the full time to live, so that the next leader does not end the lease early.
+A new leader sets each deadline from the lease's replicated `remaining_seconds`. That field begins as the full
+time to live. So that a change of leader does not extend a long lease by much, the lessor sometimes lowers the
+field to the time that is really left. The next renewal then resets the field to the full time to live. Other
+renewals only move the deadline.
 """
 
 from collections.abc import Iterable, Sequence
@@ -106,7 +106,7 @@ class LeaseDeadlines:
         return None
 
     def remaining_seconds(self, lease: int, now_ns: int) -> int:
-        """The remaining time, rounded up, so that a new lessor does not end it early.
+        """The remaining time, rounded up, so that a new leader does not end the lease early.
 
         Raises: LeaseNotFound.
         """

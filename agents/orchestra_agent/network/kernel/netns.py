@@ -33,14 +33,14 @@ T = TypeVar("T")
 
 @dataclass
 class PodNetworkNamespace:
-    """The location of the pod network. With root, all fields keep their defaults."""
+    """The location of the pod network. If the node agent runs as root, all fields keep their defaults."""
 
     # The file descriptor of a rootless agent's separate namespace, otherwise -1. Set by `rootless/setup.py`.
     fd: int = -1
     # The address ranges that can be reached only from inside that namespace, which are the pod CIDRs.
     internal_ranges: Sequence[IpNetwork] = ()
-    # The source address of the VXLAN tunnel inside that namespace, which slirp4netns translates to the
-    # machine's address. None if the namespace has no tunnel to other machines.
+    # Pod traffic to other machines goes through a VXLAN tunnel. This is the IP address inside that namespace
+    # from which the tunnel's packets are sent. None if the namespace has no such tunnel.
     tunnel_source: Ip | None = None
     # Why a rootless agent could not get such a namespace, as a message for users.
     unavailable_reason: str = ""
@@ -66,8 +66,8 @@ def call_in(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P
     if syscalls.is_host_root():
         with entered(namespace):
             return function(*args, **kwargs)
-    # A process that is root only within a user namespace may not switch back to the machine's network
-    # namespace. So a temporary thread enters the namespace, runs the function, and exits there.
+    # This process is at most root within a user namespace, so it could not switch back to the machine's
+    # network namespace. Instead a temporary thread enters `namespace`, runs the function, and then ends.
     with ThreadPoolExecutor(1) as thread:
         thread.submit(syscalls.setns, namespace, syscalls.CLONE_NEWNET).result()
         return thread.submit(function, *args, **kwargs).result()

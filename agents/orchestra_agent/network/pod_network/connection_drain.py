@@ -1,4 +1,4 @@
-"""Delays the shutdown of a pod until it has begun to respond on each TCP connection that it has received.
+"""Delays the shutdown of a pod until it has sent some data on each of its incoming TCP connections.
 
 A server that closes its listening socket on SIGTERM resets the connections that it has not accepted yet. So
 the node agent waits here after the pod has been removed from its Services, and before it sends SIGTERM.
@@ -29,7 +29,7 @@ _DATA_SEGMENTS_SENT: Final = slice(156, 160)
 _MESSAGE_BYTES: Final = 72
 _LOCAL_PORT = slice(4, 6)
 _CONNECTION_ID = slice(4, 40)
-# The pauses between polls, about a second in total. The kernel has no notification for a first response.
+# The pauses between polls of the sockets, about a second in total.
 _PAUSES_S: Final = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
 
 
@@ -54,7 +54,7 @@ def _unanswered(diagnostics: Netlink, ports: Collection[int] | None) -> set[byte
     for family in (socket.AF_INET, socket.AF_INET6):
         # struct inet_diag_req_v2: family, protocol, a bit for each wanted attribute, and the states.
         request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, 1 << (_INET_DIAG_INFO - 1), _STATES)
-        for body in diagnostics.iter_replies(_SOCK_DIAG_BY_FAMILY, request, DUMP):
+        for body in diagnostics.iter_replies(_SOCK_DIAG_BY_FAMILY, request, flags=DUMP):
             port = int.from_bytes(body[_LOCAL_PORT], "big")
             if ports is not None and port not in ports:
                 continue

@@ -2,9 +2,10 @@
 
 A hostPort applies to every address of the machine, and the nftables rules see a packet before any socket
 does. So a pod would get the clients of a local resolver or database that has the same port number. This
-module finds such programs, and adds a frontend (an address, protocol and port) for each of them that is
-exempt from translation. `PodLinks`, which manages the pods' part of the node's network, passes it the
-hostPorts.
+module finds such programs, and has the nftables rules skip the DNAT for their loopback address and port.
+
+A "frontend" is an address, protocol and port that the rules match. Its `NatTarget` says what they do with its
+connections. If several targets are set for one frontend, their `Rank` decides which one applies.
 """
 
 import asyncio
@@ -62,8 +63,7 @@ class LoopbackExemptions:
         """Updates the exemptions from the listening sockets. `rules` writes them to the kernel soon after."""
         sockets = await asyncio.to_thread(listening_sockets) if self._host_ports else ()
         published = {port for ports in self._host_ports.values() for port in ports}
-        # A NatTarget says where a frontend's connections go. `Rank.EXEMPT` leaves them untranslated, and wins
-        # over a hostPort with the same address, protocol and port.
+        # A target with `Rank.EXEMPT` means no DNAT, and takes precedence over the target of a hostPort.
         exempt = {
             frontend: NatTarget(Rank.EXEMPT)
             for frontend in filter(None, map(_loopback_frontend, sockets))
@@ -71,9 +71,12 @@ class LoopbackExemptions:
         }
         if exempt != self._exempt:
             self._exempt = exempt
-            # This replaces the previous exemptions, which were set under the same name. `layout.family(4)` is
-            # None if the node's pods have no IPv4 addresses, and then no hostPort applies to 127.0.0.0/8.
-            self._rules.set_extra_frontends("loopback", lambda layout: exempt if layout.family(4) else {})
+            # This replaces the previous exemptions, which were set under the same name. `rules` calls the
+            # function with the node's network configuration. If pods have no IPv4 addresses there, no
+            # hostPort applies to 127.0.0.0/8, so nothing needs an exemption.
+            self._rules.set_extra_frontends(
+                name="loopback", provider=lambda layout: exempt if layout.family(version=4) else {}
+            )
 
 
 def _loopback_frontend(listening: ListeningSocket) -> NatFrontend | None:

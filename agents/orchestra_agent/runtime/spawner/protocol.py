@@ -1,11 +1,14 @@
-"""The messages between the agent and its spawner, as TypedDicts that mypy checks on both sides.
+"""The messages between the node agent and its spawner, as TypedDicts that mypy checks on both sides.
 
-The spawner is the parent process of all containers of a node, and outlives the node's agent. It keeps each
-pod's "checkpoint", the agent's serialized state of that pod, for the next agent. The node's "lease" is a
-deadline that the masters keep extending while the agent reaches them. When it passes, the spawner kills the
-pods with the annotation `orchestra.dev/at-most-one: "true"`, so that other nodes can safely take over.
+The agent is Orchestra's kubelet. The spawner is the parent process of all containers of a node, and keeps
+running when the agent restarts. It keeps each pod's "checkpoint", the agent's serialized state of that pod,
+for the next agent. Unlike in Kubernetes, a container may have no image, and run a program of its node.
 
-Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`.
+The node's "lease" is not a Lease object. It is a deadline that the masters (control plane servers) keep
+extending while the agent reaches them. When it passes, the spawner kills the pods with the annotation
+`orchestra.dev/at-most-one: "true"`, so that their replacements on other nodes never run at the same time.
+
+Import this module only under `TYPE_CHECKING`: to save memory, the spawner does not import `typing`.
 
 **Framing.** A frame on the Unix socket is a big-endian length of 4 bytes, followed by one JSON object. File
 descriptors travel with the first byte of their frame (SCM_RIGHTS). The agent sends requests, and the spawner
@@ -34,17 +37,23 @@ from typing import Literal, NotRequired, TypedDict
 LimitName = Literal["cpu_request", "cpu_limit", "memory", "pids"]
 LimitValues = Mapping[LimitName, int]
 
-# The fields of `contract.VolumeMount`, as a JSON array: source, target, read_only, volume, follows_host,
-# kind, is_bidirectional, is_recursive, options. Up to version 0.4.0 a row has only the first five.
-# `volume` is the volume's directory, and `source` is that directory or a subPath inside it. `follows_host` is
-# the mount propagation HostToContainer, and `kind` is the type of the volume, such as "node" for a hostPath.
+# One volume mount, as a JSON array. Up to Orchestra 0.4.0 it has only the first five items.
+#   source            the volume's directory, or a subPath inside it
+#   target            the mountPath
+#   read_only         readOnly
+#   volume            the volume's directory
+#   follows_host      whether mountPropagation is HostToContainer
+#   kind              the type of the volume, such as "node" for a hostPath
+#   is_bidirectional  whether mountPropagation is Bidirectional
+#   is_recursive      whether `read_only` also applies to the mounts below `source`
+#   options           any of "nosuid", "nodev" and "noexec"
 MountRow = tuple[str, str, bool, str, bool] | tuple[str, str, bool, str, bool, str, bool, bool, Sequence[str]]
 
 
 class SecuritySettings(TypedDict):
-    """A container's user and privileges. Version 0.3.0 sends the keys up to `devices`."""
+    """A container's user and privileges. An agent of Orchestra 0.3.0 leaves out the keys after `devices`."""
 
-    # The uid and the gid. None stands for the image's, or else for the agent's own.
+    # The uid and the gid. With None, `image_user` applies, or without that the id of the agent's process.
     user: int | None
     group: int | None
     # Supplementary groups.
@@ -76,7 +85,7 @@ class SecuritySettings(TypedDict):
     of_image: bool
     # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
     apparmor: str
-    # Whether a volume covers the image's /etc/passwd or /etc/group.
+    # Whether a volume is mounted over the image's /etc/passwd or /etc/group.
     hides_accounts: bool
     # Whether the capabilities are ambient, so that a user other than root has them too.
     is_ambient: bool
@@ -186,13 +195,14 @@ class StartOptions(TypedDict):
     # Whether the standard streams are a terminal.
     tty: bool
     mounts: Sequence[MountRow]
-    # The agent's /proc/PID. Through it the spawner opens hostPath volumes in the agent's mount namespace. It
-    # is "" unless the agent is root on the host.
+    # The path /proc/PID of the agent's process. The spawner has its own mount namespace, and uses this path
+    # to open hostPath volumes as the agent sees them. It is "" unless the agent runs as the machine's root.
     agent: str
     # A running container whose PID namespace this container joins (targetContainerName), or "".
     beside: str
-    # The container's root file system. A container that runs a program installed on the node needs no image.
+    # What the container's root file system consists of:
     #   "image"     the image in `layers`
+    # or, for a container without an image:
     #   "node"      an overlay of the node's own `/` with a writable layer on top
     #   "live"      the node's own `/`, read-only and without an overlay, so the node's changes show at once
     #   "programs"  an empty directory, to which the node's paths in `shown` are added
@@ -271,7 +281,7 @@ class StatsOptions(TypedDict):
 class RememberOptions(TypedDict):
     """The key of `remember` that has a default."""
 
-    # Ended containers whose exit is recorded in this checkpoint. Each is handled as by `acknowledge`.
+    # Ended containers whose exit this checkpoint records. The spawner can therefore forget them.
     settled: Sequence[str]
 
 
@@ -285,8 +295,9 @@ class RememberRequest(PodRequest, RememberOptions):
 class DeathNoticeOptions(TypedDict):
     """The keys of `bequeath` that have defaults."""
 
-    # For how many seconds the call stays open while no agent is back. The master sees it break if the machine
-    # goes down too. With 0, the master answers at once, and a failed call is not retried.
+    # The master delays its answer to the call until a new agent connects, for at most this many seconds. If
+    # the call breaks meanwhile, the master knows that the machine has gone down too. With 0, the master
+    # answers at once, and a failed call is not retried.
     stays_s: float
     # Four strings: the master's TLS server name, and the paths of the CA bundle, the client certificate and
     # its key. Empty for a call without TLS.
@@ -294,7 +305,7 @@ class DeathNoticeOptions(TypedDict):
 
 
 class DeathNoticeRequest(DeathNoticeOptions):
-    """`bequeath` sets the gRPC call that the spawner makes to a master if the agent dies.
+    """`bequeath` sets the "death notice": the gRPC call that the spawner makes to a master if the agent dies.
 
     The call says that the pods still run, so the master waits for a new agent instead of replacing them.
     """
@@ -325,7 +336,7 @@ class DnsRequest(TypedDict):
 
 
 class ListenRequest(TypedDict):
-    """`listen` asks for the listening socket of a node port."""
+    """`listen` asks for the listening socket of a Service's nodePort that the agent proxies itself."""
 
     # The address to bind.
     host: str
@@ -333,7 +344,7 @@ class ListenRequest(TypedDict):
 
 
 class KeepListeningRequest(TypedDict):
-    """`keep_listening` closes the sockets of node ports that are no longer needed."""
+    """`keep_listening` closes all sockets that were opened by `listen`, except those in `places`."""
 
     # The host and the port of each socket that stays open.
     places: Sequence[tuple[str, int]]
@@ -342,8 +353,9 @@ class KeepListeningRequest(TypedDict):
 class ListOptions(TypedDict):
     """`list` asks for everything that a new agent takes over."""
 
-    # The agent's /proc/PID, or "". The spawner watches the file mountinfo there. When the node unmounts a
-    # file system, the spawner unmounts it in its own mount namespace too, where it would keep the disk busy.
+    # The path /proc/PID of the agent's process, or "". The spawner watches /proc/PID/mountinfo to notice when
+    # a file system is unmounted on the node. It then unmounts it in its own mount namespace too, because the
+    # disk would otherwise stay in use.
     agent: str
     # Whether to test if pods can have user namespaces, which takes a fork.
     try_users: bool
@@ -352,7 +364,7 @@ class ListOptions(TypedDict):
 class RenewRequest(TypedDict):
     """`renew` replaces the spawner's code. On success there is no reply, and the connection closes."""
 
-    # The command line of the new version, from `launcher.spawner_program`.
+    # The command line that starts the new version of the spawner.
     program: list[str]
 
 
@@ -387,11 +399,11 @@ class ErrorReply(Reply, ErrorDetails):
 class ProcessErrorReply(ErrorReply):
     """The reply to `start` or `execute` when the forked process could not run its program.
 
-    A restarted agent does not know the `id` of its predecessor's request. The keys below still tell it which
-    container has failed to start.
+    If the agent restarts before this reply, the new agent receives it but does not know its `id`. The keys
+    below tell that agent which container has failed to start.
     """
 
-    # The container's name, or "" for a command.
+    # The container, as in ContainerRequest. It is "" in a reply to `execute`.
     container: str
     # The pod's uid.
     pod: str
@@ -453,7 +465,7 @@ class StatsReply(Reply, StatsReplyOptions):
 class DeathNoticeReplyOptions(TypedDict):
     """The key of DeathNoticeReply that a spawner of version 0.3.0 leaves out."""
 
-    # Whether the spawner will hold the call open.
+    # Whether the spawner will wait for a master that delays its answer, as the request's `stays_s` asks.
     stays: bool
 
 
@@ -499,7 +511,7 @@ class ContainerRecord(ContainerRecordOptions):
 class ListReplyOptions(TypedDict):
     """The keys of ListReply that an older spawner leaves out."""
 
-    # Whether the spawner can hide the node's files from a pod under Pod Security.
+    # Whether the spawner supports the key `confined` of SecuritySettings.
     confines: bool
     # Whether the spawner understands the key `apparmor` of SecuritySettings.
     apparmor: bool
@@ -515,7 +527,7 @@ class ListReplyOptions(TypedDict):
     groups: int
     # Why cgroups or some of their controllers are missing, or "".
     groups_missing: str
-    # Which of the controllers memory, cpu and pids are missing. The agent fills in None if the key is absent.
+    # Which of the controllers memory, cpu and pids are missing. None if an older spawner has not reported it.
     groups_lacking: Sequence[str] | None
     # When the node's lease expires, by CLOCK_BOOTTIME.
     lease_ns: int
@@ -557,7 +569,7 @@ class Header(TypedDict, total=False):
     event: Literal["exit", "command", ""]
     # Only in a reply: the `id` of the request.
     id: int | None
-    # How many file descriptors came with the frame. The spawner may send an empty list instead of 0.
+    # The number of file descriptors that came with the frame. If there are none, it may be `[]` instead.
     given: int
 
 

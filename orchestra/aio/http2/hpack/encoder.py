@@ -13,8 +13,8 @@ from orchestra.aio.http2.hpack.static_table import STATIC_TABLE
 # The static table's index for a whole field, and its lowest index for a name.
 _INDEX_BY_FIELD: Final = {field: index for index, field in enumerate(STATIC_TABLE, 1) if field[1]}
 _INDEX_BY_NAME: Final = {name: index for index, (name, _) in reversed(tuple(enumerate(STATIC_TABLE, 1)))}
-# These fields carry credentials (etcd's clients use `token`). They are marked as never indexed, so that no
-# proxy adds them to its table. Source: RFC 7541 §7.1.3.
+# These fields carry credentials (etcd's gRPC clients send theirs in `token`). They are marked as never
+# indexed, so that no proxy adds them to its dynamic table. Source: RFC 7541 §7.1.3.
 _SECRET: Final = frozenset((b"authorization", b"cookie", b"token"))
 
 
@@ -24,16 +24,17 @@ def encode(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
     for field in fields:
         field_index = _INDEX_BY_FIELD.get(field)
         if field_index is not None:
-            # An indexed field (§6.1): the bit 0x80, and an integer with a prefix of 7 bits.
-            parts.append(encode_integer(field_index, 7, 0x80))
+            # An indexed field (§6.1). `bits` is the size of the integer's prefix, and `first` has the higher
+            # bits of the first byte.
+            parts.append(encode_integer(field_index, bits=7, first=0x80))
             continue
         name, value = field
         # A literal that is never indexed (§6.2.3), or a literal without indexing (§6.2.2).
         kind = 0x10 if name in _SECRET else 0
         name_index = _INDEX_BY_NAME.get(name)
         if name_index is None:
-            parts += (bytes((kind,)), encode_integer(len(name), 7), name)
+            parts += (bytes((kind,)), encode_integer(len(name), bits=7), name)
         else:
-            parts.append(encode_integer(name_index, 4, kind))
-        parts += (encode_integer(len(value), 7), value)
+            parts.append(encode_integer(name_index, bits=4, first=kind))
+        parts += (encode_integer(len(value), bits=7), value)
     return b"".join(parts)

@@ -20,8 +20,8 @@ from orchestra.base.units import NS_PER_MS
 BACKOFF_INITIAL_MS = 50
 BACKOFF_LIMIT_MS = 10_000
 UNSCHEDULABLE_LIMIT_MS = 300_000
-# The rate limit for retrying unschedulable pods after a change that may or may not have helped them. The
-# burst size is _BURST_SECONDS times the rate.
+# The rate limit of `retry_soon`, which retries pods without knowing whether they fit a node now. The burst
+# size is _BURST_SECONDS times the rate.
 RETRIES_PER_SECOND = 200
 _BURST_SECONDS = 5
 
@@ -81,8 +81,8 @@ class SchedulingQueue:
         if self._entries.pop(key, None) is None:
             return
         self._unschedulable.pop(key, None)
-        # A control plane server on standby fills its queue but never calls `pop`, so stale items have to be
-        # purged here.
+        # With several control plane servers, only one schedules pods. The others fill their queues too, but
+        # never call `pop`, so items with an old stamp have to be purged here.
         if len(self._active) > 2 * len(self._entries) + 64:
             self._active = [item for item in self._active if self._is_current(*item[2:])]
             heapq.heapify(self._active)
@@ -119,8 +119,10 @@ class SchedulingQueue:
     def failed(self, key: str, now_ns: int, *, unschedulable: bool, is_watched: bool = False) -> None:
         """Records a failed attempt, and doubles the pod's back-off.
 
-        unschedulable: the pod has to wait for a change. Otherwise it is retried when its back-off ends.
-        is_watched: the caller will call `retry` when a change helps, so `retry_unschedulable` skips the pod.
+        unschedulable: the pod has to wait for a change in the cluster, such as a new node. Otherwise it is
+            retried when its back-off ends.
+        is_watched: the caller itself checks when the pod fits a node, and retries it then. So
+            `retry_unschedulable` skips the pod.
         """
         entry = self._entries.get(key)
         if entry is None:
@@ -138,7 +140,7 @@ class SchedulingQueue:
             self._activate_at(entry, entry.backoff_end_ns)
 
     def retry_unschedulable(self, now_ns: int) -> None:
-        """Calls `retry_soon` for the unschedulable pods that are not watched, after a change."""
+        """Calls `retry_soon` for each unschedulable pod, unless `failed` got `is_watched=True` for it."""
         unschedulable, self._unschedulable = self._unschedulable, {}
         for key in unschedulable:
             self.retry_soon(key, now_ns)
@@ -164,9 +166,9 @@ class SchedulingQueue:
                 self._restamp(entry)
                 self._activate_at(entry, entry.backoff_end_ns)
             else:
-                # Its retry is already set for the end of its back-off, and costs no token.
+                # Its retry is already set for the end of its back-off, so the rate limit need not count it.
                 continue
-            # `spend` takes a token, and returns how long the next retry has to wait.
+            # `spend` counts this retry against the rate limit, and returns how long the next one has to wait.
             self._next_retry_ns = now_ns + self._retry_limiter.spend(now_ns)
 
     def retry(self, key: str) -> None:

@@ -3,10 +3,13 @@
 PodTopologySpread applies a pod's topologySpreadConstraints. For a pod without any, OwnerSpread and ZoneSpread
 spread the pods of the same "owner" (controller), which are called "siblings".
 
-A "shape" has the fields of a pod that affect scheduling, with the spread constraints in `rules.spreads`. Sets
-of nodes are bitmasks. A constraint's `scope` is its selector and namespace, and its `key` is its topology
-key. A "counter" has the number of matching pods in each topology domain, and its `occupied` is the set of
-nodes whose domain has any. See `contract.py` for the plugin interfaces.
+A `PodShape` ("shape") is a copy of those fields of a pod that affect scheduling. Its `rules.spreads` are the
+spread constraints. A constraint's `key` is its topology key, and its `scope` is the label selector and the
+namespace of the pods that it counts. See `contract.py` for the plugin interfaces.
+
+Sets of nodes are bitmasks. A `DomainCounter` ("counter") counts the matching pods in each topology domain.
+For n > 0, its `nodes_by_count[n]` is the set of nodes whose domain has n such pods. `occupied` is the union
+of these sets.
 
 The `ClusterView` is the scheduler's model of all nodes and their pods. `Candidates` are a pod's shape with
 the nodes that have passed the filters. A `NodesByValue` maps each number, such as a score, to the set of
@@ -66,20 +69,20 @@ def spread_counters(
     for spread in spreads:
         within = labelled
         if spread.honors_affinity and (shape.node_selector or shape.affinity_bytes):
-            # `partition` groups all nodes by a function's result, and caches the groups. Here and below, the
-            # group under None has the nodes without a rejection reason.
+            # `partition` groups all nodes by a function's result, here the reason for rejecting the node. So
+            # the group under None has the accepted nodes. `affinity_bytes` is the serialized node affinity.
             cache_key = "selected", shape.node_selector, shape.affinity_bytes
             selected = nodes.partition(cache_key, lambda node: NodeAffinity().rejection_reason(shape, node))
             within &= selected.get(None, 0)
         if spread.honors_taints:
+            cache_key_for_taints = "tolerated", shape.tolerations
             tolerated = nodes.partition(
-                ("tolerated", shape.tolerations), lambda node: TaintToleration().rejection_reason(shape, node)
+                cache_key_for_taints, lambda node: TaintToleration().rejection_reason(shape, node)
             )
             within &= tolerated.get(None, 0)
-        # Kubernetes counts no pod for an empty selector.
-        query = PodQuery(
-            () if spread.scope.selector.everything else (spread.scope,), counts_terminating=False
-        )
+        # Kubernetes counts no pod for an empty selector, and a query without scopes matches no pod.
+        has_empty_selector = spread.scope.selector.everything
+        query = PodQuery(scopes=() if has_empty_selector else (spread.scope,), counts_terminating=False)
         found.append((spread, within, view.topology.counter(query, spread.key, within)))
     return found
 
@@ -95,7 +98,8 @@ class PodTopologySpread:
             return
         for spread, eligible, counter in spread_counters(view, shape, is_required=True):
             # `domains` groups the nodes by their value for the topology key, under None if they lack that
-            # label. An exclusion `is_resolvable` if evicting pods may help.
+            # label. An exclusion `is_resolvable` if evicting pods may help. Its `rule`, `counter` and
+            # `min_count` record the constraint and the pod counts that have led to it.
             unlabelled = view.node_index.domains(spread.key).get(None, 0)
             yield Exclusion(unlabelled, UNLABELLED, is_resolvable=False, rule=spread, counter=counter)
             has_too_few_domains = spread.min_domains > 1 and counter.domain_count < spread.min_domains
@@ -130,7 +134,7 @@ class PodTopologySpread:
             sums = add_to_values(
                 sums, [(count * weight, nodes) for count, nodes in counter.nodes_by_count.items()]
             )
-        # The lowest and the highest sum among the candidates that have room for the pod.
+        # The lowest and the highest sum among the candidate nodes that have enough free resources.
         low, high = candidates.value_range(sums)
         return map_values(sums, lambda total: MAX_SCORE * (high + low - total) // high if high else MAX_SCORE)
 
@@ -162,7 +166,8 @@ class OwnerSpread:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores the nodes with the fewest pods of the same owner highest."""
-        view, shape, _, _ = candidates
+        view = candidates.view
+        shape = candidates.shape
         if not shape.owner or shape.rules.spreads:
             return {}
         return _fewer_is_better(candidates, sibling_counter(view, shape))
@@ -175,7 +180,8 @@ class ZoneSpread:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores the zones with the fewest pods of the same owner highest."""
-        view, shape, _, _ = candidates
+        view = candidates.view
+        shape = candidates.shape
         if not spreads_by_zone(view, shape):
             return {}
         return _fewer_is_better(candidates, sibling_counter(view, shape, EACH_ZONE))
@@ -195,5 +201,5 @@ def spreads_by_zone(view: ClusterView, shape: PodShape) -> bool:
     prefers_nodes = (
         shape.affinity is not None and shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
     )
-    # The terms are those of inter-pod affinity. A negative weight means anti-affinity.
+    # `terms` has the pod's inter-pod affinity and anti-affinity terms. Only the latter have negative weights.
     return not prefers_nodes and all(term.weight < 0 for term in shape.rules.terms)

@@ -1,18 +1,20 @@
 """Installs, switches and removes releases of Orchestra on a host, with shell scripts that run over SSH.
 
 The caller is `orchestra fleet`, the command that sets up a cluster on a list of hosts. All functions raise
-OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A `BundlePart` is a .tar.gz archive
-that is unpacked into one of the folders NAME below. A host has this layout in /opt/orchestra (ROOT):
+OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A host has this layout in
+/opt/orchestra (ROOT):
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
-    parts/NAME          a "part" that releases share: a set of libraries, a Python, or an HAProxy
+    parts/NAME          a "part" that releases share: third-party Python packages, a Python, or an HAProxy
     current, previous   links to the release in use, and to the one before it
-    haproxy             a link to the part with the newest HAProxy, if the host has no suitable one of its own
+    haproxy             a link to the newest HAProxy part; only on a host that needs such a part
+
+A `BundlePart` has the .tar.gz `archive` of one release or part, and its `name`, which is NAME above.
 
 The scripts create a release's virtual environment themselves, because a host may lack Python's venv module.
 The `#!` line of a release's `bin/orchestra` names releases/NAME/bin/python, not a path through `current`. So
 a process and its children keep importing from the release that they started from, even after an upgrade.
-This needs no environment variable such as PYTHONPATH, which could leak into the pods that the process starts.
+Selecting the release with PYTHONPATH instead would risk that containers inherit that variable.
 """
 
 from pathlib import Path
@@ -132,7 +134,8 @@ starts "$root/.new"
 publish .new "releases/$release"
 """
 
-# Makes the release $1 the current one. An `orchestra` command that was installed by hand is moved aside.
+# Makes the release $1 the current one, and makes /usr/local/bin/orchestra a link to PROGRAM. Any other file
+# at that path is renamed, and _REMOVE restores it.
 _SWITCH: Final = r"""
 fail() { echo "it is not on the host" >&2; exit 1; }
 case $1 in '' | .* | */*) fail ;; esac
@@ -161,8 +164,8 @@ for folder; do
 done
 """
 
-# Unpacks the archive on standard input as the HAProxy part $1, and prunes older HAProxy parts: those whose
-# names begin like $1 up to its first dash.
+# Unpacks the archive on standard input as the HAProxy part $1, and prunes older HAProxy parts. The names of
+# these parts begin with "haproxy-", so `${1%%-*}` is "haproxy".
 _ADD_HAPROXY: Final = r"""
 mkdir -p "$root/parts"
 enter
@@ -238,13 +241,17 @@ async def unpack(shell: RemoteShell, bundle: Bundle) -> None:
         if part.name in missing:
             await _run(shell, what, _ADD_PART, part.name, stdin=part.archive)
     if bundle.release in missing:
-        arguments = bundle.release, python, format_version(bundle.platform.python), *names
+        python_version = format_version(bundle.platform.python)
+        arguments = bundle.release, python, python_version, *names
         await _run(shell, what, _ADD_RELEASE, *arguments, stdin=bundle.code.archive)
 
 
 async def find_haproxies(shell: RemoteShell) -> tuple[str, list[str]]:
-    """Returns the name of a host's HAProxy part or "", and `haproxy -vv` of each HAProxy of its system."""
-    # SYSTEM_FOLDERS are the folders in which distributions install HAProxy, such as /usr/sbin.
+    """Looks for HAProxy on a host.
+
+    Returns the name of its HAProxy part or "", and the output of `haproxy -vv` for each HAProxy in
+    SYSTEM_FOLDERS, the folders in which distributions install it, such as /usr/sbin.
+    """
     part_name, *reports, _ = (await _run(shell, "look for HAProxy", _LIST_HAPROXIES, *SYSTEM_FOLDERS)).split(
         "\0"
     )

@@ -1,8 +1,8 @@
 """Finds the errors in the literals of a CEL expression that Kubernetes reports at compile time.
 
 They are invalid regular expressions ("patterns"), list or map literals with mixed types, format strings that
-do not match their arguments, and failing conversions such as `duration('x')`. `Environment.compile` calls
-this after the type check. An `Issue` is an error's offset in the expression, and its message.
+do not match their arguments, and failing conversions such as `duration('x')`. These checks run after the type
+check. An `Issue` is an error's offset in the expression, and its message.
 
 `tree.py` describes the nodes. The `args` of a method call begin with its receiver, and those of a map literal
 alternate between keys and values. A call's `overloads` are the implementations that match its arguments.
@@ -39,8 +39,9 @@ def literal_issues(tree: ExprNode) -> Iterator[Issue]:
         elif node.kind == "call" and node.name in _CONVERSIONS and node.args[0].kind == "const":
             try:
                 # Run the conversion now, only to see whether it fails. An `EvalRun` is the state of one
-                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` and `work`
-                # are two limits that abort an expensive evaluation.
+                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` is the
+                # limit on Kubernetes' CEL cost. `work` is Orchestra's additional limit, for operations that
+                # are slow although Kubernetes gives them a low cost.
                 run = EvalRun(slots=[], cost=CALL_COST_MAX, work=CALL_COST_MAX, patterns={})
                 node.overloads[0].function(run, node.args[0].value)
             except EvalError as error:
@@ -70,8 +71,8 @@ def _mixed_type_issues(literal: ExprNode) -> Iterator[Issue]:
     # The type of the first item of a list (at 0), or of the first key (at 0) and value (at 1) of a map.
     first_types: dict[int, CelType] = {}
     for position, part in enumerate(literal.args):
-        # `literal.value` has the positions of the optional elements. Such an element, as in `[?x]`, counts
-        # with the type of its content.
+        # In `[a, ?b]`, `b` is marked as optional: it has the type optional(T), but adds a T to the list. For
+        # a list or map node, `value` has the positions in `args` that are marked like this.
         is_unwrapped = position in literal.value and part.type.name == OPTIONAL_NAME
         part_type = part.type.params[0] if is_unwrapped else part.type
         first = first_types.setdefault(position % 2 if literal.kind == "map" else 0, part_type)
@@ -89,8 +90,8 @@ def _format_issues(call: ExprNode) -> Iterator[Issue]:
     used = 0
     try:
         for piece in formatting.parse_template(template.value, len(arguments.args)):
-            # A clause is a placeholder such as %d. `check_kind` raises EvalError if it does not accept values
-            # of the argument's type.
+            # A clause is a placeholder such as %d. `check_kind` raises EvalError if it cannot format values
+            # of the argument's type. It takes `value_kind`, the name that this type has at run time.
             if isinstance(piece, formatting.Clause):
                 argument = arguments.args[used]
                 offset = argument.offset

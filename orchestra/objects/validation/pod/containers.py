@@ -4,14 +4,16 @@ The rules for commands, ports, mounts and resize policies are here, and the othe
 in Kubernetes, a container may have no image: it then runs a program from its node's file system.
 
 `FieldErrors` collects the errors, like Kubernetes' field.ErrorList. Its checks return whether the value is
-valid, and `one_of` also accepts "" unless `optional=False`. `one_of_if_set` checks a field only if it is set.
+valid. `one_of` checks that a value is among the allowed ones, or is "" unless `optional=False`. `check` tests
+a value's syntax with a function from `names`, and `check_required` also rejects an empty value.
+
 An error added through `errors.lenient` is about a rule that Orchestra 0.4.0 did not enforce. Such an error
 fails only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a
 warning, so that existing manifests keep working.
 
-`errors.with_kubernetes_path(path, kubernetes_path)` returns a view of `errors`. REST clients see an error
-that is added to it for `path` under `kubernetes_path`, the field path that Kubernetes would report. Each
-function in `names` checks one syntax, and `errors.check` applies such a function to a value.
+For some errors, Kubernetes reports another field path than that of the offending value. Such an error is
+added through `errors.with_kubernetes_path(path, kubernetes_path)`. REST clients then see `kubernetes_path` in
+place of `path`.
 """
 
 from collections.abc import Mapping
@@ -54,8 +56,8 @@ def validate_container(
     if container.HasField("resources"):
         validate_resources(errors, container.resources, f"{path}.resources")
     if container.resources.claims:
-        claims = {claim.name for claim in spec.resourceClaims}
-        validate_claims(errors.lenient, container.resources, claims, f"{path}.resources")
+        pod_claim_names = {claim.name for claim in spec.resourceClaims}
+        validate_claims(errors.lenient, container.resources, pod_claim_names, f"{path}.resources")
     _validate_resize_policy(errors, container, f"{path}.resizePolicy")
     if container.HasField("securityContext"):
         validate_container_security(errors, container.securityContext, f"{path}.securityContext", spec)
@@ -98,9 +100,9 @@ def _validate_image_and_command(errors: FieldErrors, container: core.Container, 
             "set command (or image)",
         )
     if not container.image and container.command and not container.command[0]:
-        errors.invalid(f"{path}.command[0]", "", "must name a program")
+        errors.invalid(f"{path}.command[0]", value="", detail="must name a program")
     if any("\0" in word for word in (*container.command, *container.args)):
-        errors.invalid(f"{path}.command", "", "must not contain a null character")
+        errors.invalid(f"{path}.command", value="", detail="must not contain a null character")
     errors.one_of(f"{path}.imagePullPolicy", container.imagePullPolicy, PULL_POLICIES)
     errors.one_of(
         f"{path}.terminationMessagePolicy", container.terminationMessagePolicy, _TERMINATION_MESSAGE_POLICIES

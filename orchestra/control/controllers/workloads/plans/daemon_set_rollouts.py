@@ -5,20 +5,22 @@ and applies the limit of a rolling update (maxUnavailable or maxSurge) across no
 a change on one node needs no pass over the others. The DaemonSet controller marks nodes as *stale* when they
 or their pods change, and then plans them again.
 
-The parameter `name` is a node's name, and `daemon.owner` is the DaemonSet object. Times are monotonic, except
-for `wall_ns` and `available_at_ns`. When a node's pods fail or end soon after their creation, their
-replacements have to wait for longer and longer (a back-off). In a node's back-off state, `round` counts the
-waits that have begun, `held` counts the replacements that are waiting now, and `until_ns` is when the current
-wait ends.
+The parameter `name` is a node's name. Times are monotonic, except for `wall_ns` and `available_at_ns`.
 
+`daemon` describes one metadata.generation of the DaemonSet. `daemon.owner` is the DaemonSet object, and
 `daemon.pod_for` builds the pod for a node. `daemon.uses_surge` is whether maxSurge is set, so that a node's
 new pod starts before its old pod is deleted.
 
+When a node's pods fail, or end soon after their creation, the controller waits longer and longer before it
+creates the next one (a back-off). In a node's back-off state, `round` is the number of waits so far, `held`
+is nonzero while the next pod must not be created, and `until_ns` is when the current wait ends.
+
 A node's plan (`DaemonNodePlan`) has:
 - its actions: whether to `create` a pod, the active pods to `delete` gracefully, the finished pods to
-  `remove`, the pods to `release` because the selector no longer matches them, and in `reset_ready` the pods
-  whose Ready condition gets a new time because clock skew has put it in the future;
-- `outdated`, the available old pod that a rolling update replaces when it is this node's turn;
+  `remove`, and the pods to `release` because the selector no longer matches them;
+- `reset_ready`, a further action: the pods whose Ready condition has a lastTransitionTime in the future,
+  written by a machine whose clock is ahead. That time is reset, so that it does not prolong minReadySeconds;
+- `outdated`, the node's available pod with an old template, which a rolling update has yet to replace;
 - `in_update`, whether the node counts against maxUnavailable or maxSurge;
 - `status_counters`, the names of the status fields that count the node, and `revisions`, the template hashes
   of its pods;
@@ -86,13 +88,13 @@ class DaemonRollout:
         self._stale.add(name)
 
     def count_early_end(self, name: str, cause: str, now_ns: int) -> bool:
-        """Counts a pod that was deleted or has succeeded soon after its creation.
+        """Records that a node's pod was deleted, or reached the phase Succeeded, soon after its creation.
 
-        Returns whether a back-off wait begins.
+        `cause` tells users why it ended. Returns whether a back-off wait begins.
         """
         before = self._backoffs.get(name, backoff.NO_BACKOFF)
-        # The 1 is the number of desired replicas: a node has one pod.
-        after = self._backoffs[name] = backoff.after_early_end(before, 1, cause, now_ns)
+        after = backoff.after_early_end(before, desired_replicas=1, cause=cause, now_ns=now_ns)
+        self._backoffs[name] = after
         self.mark_stale(name)
         return after.round > before.round
 
@@ -181,6 +183,7 @@ class DaemonRollout:
             create += starting_update
         else:
             delete += starting_update.values()
+        # Of the changes to the pods' ownerReferences, this class plans only the removals (`release`).
         return PodActions(
             OwnershipPlan(
                 adopt=(), release=tuple(pod for plan in plans.values() for pod in plan.release), owned=()
@@ -196,7 +199,8 @@ class DaemonRollout:
     ) -> apps.DaemonSetStatus:
         """Returns the new status, which equals `old` if nothing has changed.
 
-        `failure` is the reason why the last actions failed, if they did.
+        `failure` is why the last actions failed, if they did. Unlike Kubernetes, Orchestra reports that in a
+        ReplicaFailure condition for DaemonSets too.
         """
         new = apps.DaemonSetStatus(
             observedGeneration=self.daemon.owner.metadata.generation,
@@ -209,7 +213,8 @@ class DaemonRollout:
             setattr(new, name, count)
         if failure is None and self._causes:
             # A back-off is reported as a failure with the reason BackOff.
-            failure = ReplicaFailure(backoff.REASON, backoff.message_of(next(iter(self._causes.values()))))
+            cause = next(iter(self._causes.values()))
+            failure = ReplicaFailure(backoff.REASON, backoff.message_of(cause))
         # This keeps the old conditions, and sets or drops the condition ReplicaFailure.
         copy_conditions(new, old, failure, wall_ns)
         return new

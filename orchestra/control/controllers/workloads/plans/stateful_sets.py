@@ -5,8 +5,11 @@ An *ordered* set, with the podManagementPolicy OrderedReady, starts and stops it
 *surplus* pod has an ordinal outside the desired range, after a scale-down. An *active* pod has not finished,
 and is not being deleted.
 
-An ordinal's pod always has the same name, so its replacement cannot be created while it exists.
-A pod on an unreachable node keeps existing until it has certainly stopped (see `objects/pods/fencing.py`).
+An ordered set handles its pods by rising ordinal, and stops at the first ordinal without an available pod.
+The pods that it has therefore not handled yet are *waiting*; `_Ordinals.waiting` has the exact rule.
+
+An ordinal's pod always has the same name, so its replacement cannot be created while the old Pod object
+exists. That includes a terminating pod on an unreachable node.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -51,8 +54,8 @@ class StatefulSetObserved:
     pods: Sequence[core.Pod]
     # The set's revisions, oldest first. The last one has the template that is in the set's spec.
     history: Sequence[apps.ControllerRevision]
-    # How many missing pods must not be created yet. They are in a back-off, because the pods that they
-    # replace ended soon after their creation.
+    # How many of the missing pods must not be created yet. Unlike Kubernetes, Orchestra delays the
+    # replacement of a pod that has ended soon after its creation (a back-off).
     held: int = 0
 
     @property
@@ -74,8 +77,9 @@ class StatefulSetPlan:
     actions: PodActions
     # The wall time at which the next ready pod becomes available.
     requeue_at_ns: int | None = None
-    # The ordinals of the existing pods that wait for an unavailable pod. Their PersistentVolumeClaims must
-    # not yet get an owner reference that would have them deleted sooner.
+    # The ordinals of the waiting pods. With the retention policy `whenScaled: Delete`, the controller makes a
+    # surplus pod the owner of its PersistentVolumeClaims, so that they are deleted with it. It does not do
+    # that while the pod is waiting.
     waiting: Collection[int] = ()
 
 
@@ -99,9 +103,8 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     delete = [*ordinals.to_scale_down(), *ordinals.to_replace(len(create))][:PODS_PER_RECONCILE_MAX]
     active = [pod for pod in ownership.owned if is_active(pod)]
     waiting = ordinals.waiting()
-    # Keep a finished surplus pod while it is waiting. With the retention policy `whenScaled: Delete`, a pod
-    # becomes the owner of its PersistentVolumeClaims only when it stops waiting. If it were removed before
-    # that, its claims would not be deleted with it.
+    # A finished surplus pod is kept while it is waiting. It does not own its PersistentVolumeClaims yet, so
+    # with `whenScaled: Delete`, removing it now would leave them behind.
     kept = waiting.intersection(ordinals.surplus)
     finished = [
         pod for n, pod in ordinals.pods.items() if is_finished(pod) and not is_deleting(pod) and n not in kept
@@ -110,7 +113,7 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
         ownership,
         create=tuple(new_pod(observed, ordinal) for ordinal in create),
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
-        # Active pods are deleted gracefully. Finished pods are removed, which needs no grace period.
+        # The pods in `delete` get a grace period. Those in `remove` are deleted without one.
         remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
         # A master (control plane server) with a fast clock may have written a Ready time that is in the
         # future, which would delay the pod's availability. That time is reset to the present.
@@ -137,21 +140,21 @@ class _Ordinals:
         self.surplus = sorted((n for n in pods if n not in self._wanted), reverse=True)
 
     def waiting(self) -> set[int]:
-        """Returns the ordinals of the existing pods that wait for an unavailable pod of an ordered set.
+        """Returns the ordinals of the waiting pods. There are none unless the set is ordered.
 
-        These are all pods from the first desired ordinal without an available pod onwards, and all surplus
-        pods. The pod at that first ordinal is left out if its phase is Pending.
+        If a desired ordinal has no available pod, then the first such ordinal, all later ones and all surplus
+        pods are waiting. As an exception, a Pending pod at that first ordinal counts as handled.
         """
         if not self._is_ordered or not self._unavailable_count:
             return set()
         first = next(n for n in self._wanted if n not in self._available)
-        reached = range(self._wanted.start, first)
+        handled = range(self._wanted.start, first)
         if first in self.pods and self.pods[first].status.phase == "Pending":
-            reached = range(self._wanted.start, first + 1)
-        return {n for n in self.pods if n not in reached}
+            handled = range(self._wanted.start, first + 1)
+        return {n for n in self.pods if n not in handled}
 
     def to_create(self) -> list[int]:
-        """Returns the ordinals whose pods to create now, except those that wait for the back-off."""
+        """Returns the ordinals whose pods to create now, except those that the back-off delays."""
         if self._is_ordered:
             first = islice((n for n in self._wanted if n not in self._available), 1)
             missing = [n for n in first if n not in self.pods]
@@ -216,7 +219,7 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
     revision = observed.update
     template = observed.owner.spec.template
     if ordinal not in _updated_ordinals(owner):
-        # This is None if the revision has no pod template, which can happen if another program created it.
+        # This is None if the ControllerRevision has no pod template, as when a user has written it by hand.
         old_template = template_in(observed.current)
         if old_template is not None:
             revision = observed.current
@@ -240,7 +243,8 @@ def status(
 ) -> apps.StatefulSetStatus:
     """Returns the set's new status at the wall time `now_ns`. `pods` are the set's pods after the actions.
 
-    `failure` is why pods cannot be created or deleted, if so. It becomes the condition ReplicaFailure.
+    `failure` is why pods cannot be created or deleted, if so. Unlike Kubernetes, Orchestra reports that in a
+    ReplicaFailure condition for StatefulSets too.
     """
     owner = observed.owner
     current = observed.current.metadata.name
