@@ -28,16 +28,14 @@ class Command(NamedTuple):
     examples: str = ""
     run: Callable[[Session], Coroutine[Any, Any, int]] | None = None
     commands: tuple["Command", ...] = ()
-    # Takes the place of `run` in commands that are called outside an event loop and create their own, such as
-    # the daemons `master` and `agent`, and `up`, which runs a local cluster. On any system other than Linux,
-    # a command with `run_standalone` fails with an error.
+    # Takes the place of `run` in a command that creates its own event loop, such as `orchestra up`, which
+    # runs a local cluster. Such a command fails with an error on any system other than Linux.
     run_standalone: Callable[[Session], int] | None = None
     # Whether the arguments after `--` are a command to run in a container. Otherwise they are ordinary
     # arguments.
     takes_command: bool = False
-    # Returns whether this invocation makes only a few `get` and `list` requests before it prints, or runs one
-    # command in a container. Such a "short read" runs on a blocking socket, which saves the time to import
-    # asyncio.
+    # Returns whether to try this invocation with a blocking API client first, which saves the time to import
+    # asyncio. Despite the name, that suits some uses of `exec`, as well as short reads such as `get pods`.
     is_short_read: Callable[[Session], bool] | None = None
 
     def help(self) -> str:
@@ -74,7 +72,7 @@ def _flag_help(flags: Sequence[Flag]) -> str:
             # The value is a number of seconds.
             shown = f"{default:g}s"
         elif flag.type in ("list", "array"):
-            # Both types collect repeated flags. A "list" is also split at commas.
+            # A flag of either type may be repeated. Its default is an empty list.
             shown = "[]"
         else:
             shown = repr(default) if isinstance(default, str) else str(default)

@@ -15,9 +15,10 @@ CONNECTIONS_MAX: Final = 512
 class PortForward:
     """A context manager that listens on a local port, and forwards each connection to the pod.
 
-    `connect` returns a new stream to the pod's port (an `Exchange`). Entering the context raises OSError if
-    the local port is unavailable. A connection that fails is closed and reported to `on_error`; it does not
-    affect the others. At most CONNECTIONS_MAX connections are forwarded at once, and further ones wait.
+    `connect` returns a new `Exchange`: a bidirectional stream to the pod's port, through the API server.
+    Entering the context raises OSError if the local port is unavailable. A connection that fails is closed
+    and reported to `on_error`; it does not affect the others. At most CONNECTIONS_MAX connections are
+    forwarded at once, and further ones wait.
     """
 
     def __init__(self, connect: Callable[[], Exchange], address: str, port: int) -> None:
@@ -68,7 +69,7 @@ class PortForward:
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remote: Exchange) -> None:
     """Copies data in both directions between a local connection and a pod's port, until `remote` ends.
 
-    A "piece" is one message of the stream. Each one that is sent has at most PIECE_BYTES of data.
+    Each message that it sends to `remote` has at most PIECE_BYTES of data.
     """
 
     async def send() -> None:
@@ -81,12 +82,12 @@ async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remot
 
     sending = asyncio.ensure_future(send())
     try:
-        async for piece in remote:
-            if piece.data:
-                writer.write(piece.data)
+        async for message in remote:
+            if message.data:
+                writer.write(message.data)
                 await writer.drain()
             # The pod has closed its sending side of the connection.
-            if piece.ended:
+            if message.ended:
                 writer.write_eof()
     finally:
         sending.cancel()

@@ -52,7 +52,8 @@ def read_static_pod(path: Path, uid: str, node: str) -> core.Pod | str:
     meta.annotations[SOURCE] = FROM_FILE
     pod.spec.nodeName = node
     set_defaults(pod)
-    # A "lenient" violation is one that Orchestra 0.4.0 accepted. It is ignored here, and the pod still runs.
+    # Validation has become stricter since Orchestra 0.4.0. An error that 0.4.0 did not report is `lenient`,
+    # and is ignored here so that older manifests still run.
     errors = [each for each in validate_create(pod) if not each.lenient]
     if errors:
         return f"{path}: " + "; ".join(map(str, errors))

@@ -1,9 +1,9 @@
 """The hook by which CEL's regular expressions reach a master's pattern worker.
 
 A master is a control-plane process, which includes the API server. Its pattern worker
-(`orchestra.master.pattern_worker`) is a child process that compiles and matches expensive regular
-expressions. `orchestra.objects` does no I/O, so `orchestra.master.run` installs the function that calls the
-worker here, and `orchestra.objects.cel.patterns` uses it.
+(`orchestra.master.pattern_worker`) is a child process for regular expressions that may be slow to compile.
+`orchestra.objects.cel.patterns` needs the worker, but code in `orchestra.objects` must not do I/O itself. So
+it calls `PatternWorker.ask`, which `orchestra.master.run` sets at startup.
 """
 
 from collections.abc import Callable
@@ -28,5 +28,5 @@ class PatternWorker:
     # This is `pattern_worker.compile_and_match` in a master. It is None in other programs, which compile
     # every expression themselves. The arguments are the expression, RE2's memory limit in bytes, the text,
     # and the largest number of matches to find. The function returns None if the worker exceeds its CPU time
-    # limit. A match then fails with the error that it takes too long.
+    # limit.
     ask: ClassVar[Callable[[bytes, int, bytes, int], PatternAnswer | None] | None] = None

@@ -93,19 +93,20 @@ class AgentParts:
             # Whether the connection also carries logs or exec, which a switch to another master would end.
             has_streams=lambda: self.streams.is_busy,
         )
-        # Its `waker` asks the master to start a workload that is scaled to zero when traffic arrives for it.
+        # Orchestra can scale an idle workload to zero. When traffic arrives for such a workload, the `waker`
+        # asks the master to start it again.
         self.scale_to_zero = ScaleToZeroLoader(self.node_port_proxy.catalog, self.session.outbox)
         self.node_port_proxy.enable_scale_to_zero(lambda: self.scale_to_zero.waker)
         # The node's image store, which also shares images with other nodes.
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
-        # Serves logs, exec, attach, port-forward, image commands and volume copies.
+        # Serves logs, exec, attach and port-forward, and requests to manage images or to copy volumes' files.
         self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
         # Builds the agent's Kubernetes Events, and counts their repetitions.
         self.events = EventCorrelator(settings.name, self.clock)
         # The on-disk copy of the node's objects, from which it starts without a master.
         self.store = NodeStateStore(settings.data_dir / "kept")
-        # If cluster IPs do not work in the machine's own network, this gives Services loopback addresses
-        # instead, and writes their names into the pods' /etc/hosts.
+        # If hostNetwork pods cannot reach cluster IPs, this gives each Service a loopback address instead,
+        # and writes the Services' names into those pods' /etc/hosts.
         self.fallback = Fallback(
             settings,
             self.node_port_proxy,
@@ -121,9 +122,9 @@ class AgentParts:
     def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
         """Creates the components that need the container runtime and the node's address.
 
-        The node's lease is the masters' promise not to start its pods elsewhere until a certain time. When it
-        expires, the node stops the pods with the annotation `orchestra.dev/at-most-one: "true"`. `lease_ns`
-        is the end of the lease that the node held before this agent process started.
+        The node's "lease" is not a Kubernetes Lease. It is the masters' promise not to start the node's pods
+        elsewhere until a certain time. Pods with the annotation `orchestra.dev/at-most-one: "true"` run only
+        while it lasts. `lease_ns` is the expiry of the lease from before this agent process started.
         """
         settings = self.settings
         self.runtime = runtime
@@ -134,26 +135,26 @@ class AgentParts:
         node_facts = NodeFacts(
             settings.name,
             self.address.value,
-            self.allocatable.amounts["cpu"],
-            self.allocatable.amounts["memory"],
-            facts.base_environment(),
+            cpu_millis=self.allocatable.amounts["cpu"],
+            memory_bytes=self.allocatable.amounts["memory"],
+            # The variables that containers inherit from the agent, such as PATH.
+            base=facts.base_environment(),
             storage_bytes=self.allocatable.amounts["ephemeral-storage"],
             memory_capacity_bytes=amount_of("memory", capacity["memory"]),
         )
-        # Callbacks with which the network reports changes, and saves the address ranges of the cluster and
-        # its nodes, and the NetworkPolicies.
         listener = NetworkListener(
-            self.reporter.node_changed,
-            self.store.save_network,
-            self.store.save_policies,
-            self.reporter.record,
-            self._ranges_changed,
-            lambda: self.reporter.connected,
+            conditions_changed=self.reporter.node_changed,
+            save_topology=self.store.save_network,
+            save_policies=self.store.save_policies,
+            record_event=self.reporter.record,
+            ranges_changed=self._ranges_changed,
+            is_connected=lambda: self.reporter.connected,
         )
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
-        # The agent listens on kube-proxy's health check ports, but gives up one that a pod has as a hostPort.
+        # The agent answers load balancers' health checks, as kube-proxy does. `yield_to` closes the port for
+        # those checks if a pod needs it as a hostPort.
         self.ports.on_host_ports_changed = self.network.health_ports.yield_to
         # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
         self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
@@ -163,8 +164,8 @@ class AgentParts:
             settings.backoff_max_ms * NS_PER_MS,
             settings.backoff_reset_ms * NS_PER_MS,
         )
-        # What all pod workers share. It creates `configs`, the pods' ConfigMaps and Secrets, and `volumes`,
-        # their PersistentVolumes.
+        # What all pod workers share. Its attribute `configs` has the pods' ConfigMaps and Secrets, and
+        # `volumes` has their PersistentVolumes.
         self.context: WorkerContext = WorkerContext(
             settings,
             runtime,
@@ -174,6 +175,7 @@ class AgentParts:
             self.clock,
             backoff,
             services=self.node_port_proxy.catalog.services,
+            # Takes a pod's uid. Returns the allocatable resources, and the requests of all other pods.
             resources_for=self.allocatable.resources_for,
             pod_resized=self.allocatable.retry_resizes,
             wait_for_lease=lease.wait_until_held,
@@ -198,8 +200,8 @@ class AgentParts:
         )
         # Reports the size and the free space of the disks that hold PersistentVolumes.
         self.disks = DiskMeter(self.session.outbox.report_disks)
-        # Saves the PersistentVolume objects of the volumes on this node. It reports them to the master if the
-        # cluster's store has lost them or has older versions, as after a restore from a backup.
+        # Keeps on disk a copy of the PersistentVolume object of each volume on this node. If the cluster is
+        # restored from a backup that lacks an object or has an older version, it sends the master its copy.
         self.known_volumes = KnownVolumes(
             settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
         )
@@ -213,9 +215,10 @@ class AgentParts:
             self.session.outbox,
             self.scale_to_zero,
         )
-        # This callback writes the ingress proxy's configuration before each start of its container.
+        # The node runs HAProxy in a static pod to serve Ingresses. This callback writes HAProxy's
+        # configuration before each start of its container.
         self.context.prepare_proxy = self.ingress.prepare
-        # `updates.stored` looks up a pod that was loaded from the node's disk and is not started yet.
+        # `updates.stored(uid)` returns a pod that was loaded from `self.store` and is not started yet.
         self.static_pods = StaticPodManager(
             settings.manifest_dir or settings.data_dir / "manifests",
             settings.name,

@@ -1,10 +1,11 @@
 """etcd's Cluster service: lists and changes the members of the Raft group of Orchestra's store.
 
-Each member is a master (a control-plane server). `Backend` gives access to the member in this process.
-A member has separate addresses for the other members, for Orchestra's API and for etcd's API.
+Each member is a master (a control-plane server), and `Backend` is the interface of the member that runs in
+this process. A member has "peer addresses" for Raft traffic, and an optional `etcd_address` for etcd clients.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -19,9 +20,10 @@ _SCHEME: Final = "http"
 
 
 class EtcdClusterService:
-    """Implements the Cluster service. Its methods raise EtcdError, MembershipRefused and store errors.
+    """Implements the Cluster service.
 
-    As in etcd, the headers of its responses have the revision 0 (`without_revision`).
+    Its methods raise EtcdError for a bad request, MembershipRefused if the Raft group rejects a change of its
+    members, and the store's errors. As in etcd, the headers of its responses have the revision 0.
     """
 
     def __init__(self, backend: Backend, headers: HeaderFactory) -> None:
@@ -36,7 +38,8 @@ class EtcdClusterService:
 
     async def add(self, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
         """Adds a member without a name. As in etcd, the member sets its name when it starts."""
-        added = await self._backend.add_member("", _peer_addresses(request.peerURLs), request.isLearner)
+        addresses = _peer_addresses(request.peerURLs)
+        added = await self._backend.add_member(name="", peer_addresses=addresses, learner=request.isLearner)
         return pb.MemberAddResponse(
             header=self._headers.without_revision(), member=_member_message(added), members=self._members()
         )
@@ -50,19 +53,7 @@ class EtcdClusterService:
         existing = next((each for each in self._backend.membership() if each.id == request.ID), None)
         if existing is None:
             raise EtcdError(MEMBER_NOT_FOUND)
-        addresses = _peer_addresses(request.peerURLs)
-        await self._backend.update_member(
-            MemberInfo(
-                existing.id,
-                existing.name,
-                addresses,
-                existing.api_address,
-                existing.etcd_address,
-                existing.started,
-                existing.is_learner,
-                existing.is_voter,
-            )
-        )
+        await self._backend.update_member(replace(existing, peer_addresses=_peer_addresses(request.peerURLs)))
         return pb.MemberUpdateResponse(header=self._headers.without_revision(), members=self._members())
 
     async def promote(self, request: pb.MemberPromoteRequest) -> pb.MemberPromoteResponse:

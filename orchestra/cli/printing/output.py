@@ -47,7 +47,7 @@ class OutputFormat(NamedTuple):
         """Prints the objects. A Go template may produce bytes that are not UTF-8, such as a Secret's."""
         text = self.text(objects, as_list=as_list)
         if self.name == "go-template":
-            # `ByteWriter` writes raw bytes to the text stream.
+            # `ByteWriter` writes to the binary buffer that underlies `out`.
             ByteWriter(out).write(text.encode(errors="surrogateescape"))
         else:
             write_text(out, text)
@@ -55,6 +55,7 @@ class OutputFormat(NamedTuple):
     def text(self, objects: Sequence[ApiObject], *, as_list: bool) -> str:
         """Returns the objects in the format. With `as_list`, even a single one becomes a `kind: List`."""
         if self.name == "name":
+            # Each line is like `deployment.apps/web`.
             return "".join(object_name(obj) + "\n" for obj in objects)
         # Imported here because tables do not need it.
         from orchestra.cli.printing.columns import CustomColumns
@@ -116,7 +117,7 @@ def parse_output_format(
         except (OSError, Unreadable) as error:
             raise OrchestraError(f"cannot read the template {argument}: {error}") from error
         format_name = format_name.removesuffix("-file")
-        argument = _spec_in_file(argument) if format_name == "custom-columns" else argument
+        argument = _columns_spec_from_file(argument) if format_name == "custom-columns" else argument
     if format_name.startswith("jsonpath") or format_name in ("custom-columns", "go-template"):
         _check_template(format_name, argument)
     elif equals:
@@ -124,7 +125,8 @@ def parse_output_format(
     return OutputFormat(format_name, argument, headers, managed_fields)
 
 
-def _spec_in_file(text: str) -> str:
+def _columns_spec_from_file(text: str) -> str:
+    """Converts the contents of a custom-columns-file to the form `HEADER:PATH,HEADER:PATH`."""
     from orchestra.cli.printing.columns import spec_from_file
 
     return spec_from_file(text)

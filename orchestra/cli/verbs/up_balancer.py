@@ -3,8 +3,9 @@
 It gives a local cluster one port that survives the loss of a master, so that a kubeconfig can name a single
 address. It needs no privileges, and forwards the bytes without terminating TLS.
 
-It runs as a separate process, because `orchestra up` frees its own memory when idle by calling exec(), which
-would end the balancer. The arguments are the HOST:PORT to listen on, and then the HOST:PORT of each master.
+It cannot be a task within `orchestra up`, because that process replaces itself (exec) with a smaller program
+while it is idle, to save memory. So it is a separate process. Its arguments are the HOST:PORT to listen on,
+and then the HOST:PORT of each master.
 """
 
 import asyncio
@@ -32,8 +33,8 @@ class _MasterBalancer(MasterRelay):
             client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # The base class chooses a ready master's address, or "" if none answers.
             if master := await self._assign_master():
-                # `first` is for bytes that were already read from the client.
-                await relay_bytes(client_socket, first=b"", master=master)
+                already_received = b""
+                await relay_bytes(client_socket, already_received, master)
 
 
 async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
@@ -42,9 +43,9 @@ async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:
     except OSError as error:
         print(f"error: cannot listen on {address}: {error.strerror}", file=sys.stderr)
         return 1
-    # A master requires no credentials on a connection from a local process of its own Unix user, such as this
-    # one. But any user can connect through this process. So `marked_as_relay` sets the otherwise unused
-    # RLIMIT_LOCKS to 0, which tells the master to require credentials on this process's connections.
+    # A master trusts local processes of its own Unix user without credentials. It must not trust this one,
+    # through which any user can connect. So `marked_as_relay` sets this process's RLIMIT_LOCKS to 0, as a
+    # flag that the master reads from /proc. Linux itself does not enforce that limit.
     with listener, marked_as_relay():
         await first_of(stop.wait(), _MasterBalancer(masters).serve(listener))
     return 0

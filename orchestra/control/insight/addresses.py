@@ -25,14 +25,14 @@ class Addresses(NamedTuple):
     Gateway URLs are separate, because only users who may list HTTPRoutes and Gateways get to see them.
     """
 
-    # The addresses from Ingresses and Services: first the URLs of Ingresses and load balancers, then the
-    # addresses inside the cluster.
+    # The addresses from Kubernetes' built-in kinds, Ingress and Service: first the URLs of Ingresses and load
+    # balancers, then the addresses inside the cluster.
     built_in: list[str]
     of_gateways: list[str]
 
 
 def no_urls(namespace: str, services: Collection[str]) -> Iterable[str]:
-    """Returns no URLs. It is the placeholder until Gateways are being watched."""
+    """A GatewayUrlLookup that finds nothing. The dashboard uses it while it does not watch Gateways."""
     return ()
 
 
@@ -65,8 +65,8 @@ def _ingress_urls(services: set[str], ingresses: Sequence[networking.Ingress]) -
     if not services:
         return
     for ingress in ingresses:
-        # The addresses and ports are those in the Ingress's status.loadBalancer. No controller serves an
-        # Ingress without an address, so it gets no URL.
+        # `addresses_of` and `port_of` read the Ingress's status.loadBalancer. An Ingress without an address
+        # there is not being served, so it gets no URL.
         for address in addresses_of(ingress)[:1]:
             # A route is one path of one of the Ingress's rules, or its default backend.
             for route in routes_of(ingress):

@@ -36,8 +36,8 @@ class SchedulingResult:
     answer: SchedulingExplanation
     # The plural names of the kinds that the user may not list. Each makes the simulation incomplete.
     hidden: Sequence[str]
-    # The real scheduler records an Event that names the node on which a pending pod comes closest to fitting.
-    # The CLI puts that Event's message here if `hidden` is not empty and `fits` is False.
+    # The message of an Event in which Orchestra's scheduler names the node that comes closest to fitting a
+    # pending pod. It is empty here. The CLI fills it in if the simulation is incomplete.
     event: str = ""
 
     @property
@@ -49,14 +49,14 @@ class SchedulingResult:
     def fits(self) -> bool | None:
         """Whether each pod in question has a node or would get one. None means that this is unknown."""
         answer = self.answer
-        # The pods in question that still need a node. `answer.pod` is the pod that the user has named.
+        # `waiting` are the subject's pods without a node. If the user has named a pod, that is `answer.pod`.
         waiting = answer.subject.waiting
         if self.is_about_pod:
             waiting = [] if answer.pod.spec.nodeName else [answer.pod]
         if not waiting:
             return True
-        # `holds` are the reasons that keep the pod off all nodes, such as a scheduling gate or a quota. A
-        # hold of the kind "scheduler" means that the pod names another scheduler.
+        # `answer.holds` lists the reasons why no node at all may take the pod, such as a scheduling gate or a
+        # quota. The kind "scheduler" means that its schedulerName is that of another scheduler.
         if any(each.kind == "scheduler" for each in answer.holds):
             return None
         if not self.hidden:
@@ -82,8 +82,8 @@ async def explain_scheduling(
     """Returns a result for each pod or workload.
 
     Args:
-        files: the file name of each object that comes from a manifest, by the object's id(). Such an object's
-            pods keep their simulated nodes while the later objects are simulated.
+        files: maps Python's `id(obj)` to a file name, for each object that comes from a manifest. The pods of
+            such an object stay in the simulation, and leave less room for those of later objects.
         may_write: allows dry-run creates, which show what admission does to new pods.
         compute: runs each CPU-intensive step. A master passes a function that uses a thread.
     """
@@ -109,10 +109,10 @@ async def explain_scheduling(
             usages: Usages = {}
             if full_nodes:
                 usages = await reader.usages(obj.metadata.namespace, _selector(subject), full_nodes)
-            # This stores the usage in `answer`, and suggestions for how to make the pod fit.
+            # `advise` modifies `answer`: it adds the usage, and suggestions for how to make the pod fit.
             await compute(partial(advise, model, answer, usages))
         if subject.file:
-            # The object comes from a manifest. Its pods stay in the model, and compete with later objects.
+            # Place the manifest's pods in `model` permanently, which `examine` has not done.
             simulate(model, subject)
         results.append(SchedulingResult(obj, answer, model.snapshot.hidden))
     return results

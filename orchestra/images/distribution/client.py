@@ -1,9 +1,11 @@
 """A client for the requests of the OCI distribution specification, with failover between servers.
 
-Agents pull images with it, and the command line pushes them. A registry may have several equivalent
-endpoints; the built-in registry has one on each master. `session.py` handles HTTP with one endpoint. An
-endpoint is `in_cluster` if it is a server of the cluster, and `has_fallback` if another one is tried when it
-fails. A "scope" is the access for which a request needs a bearer token, such as `repository:web:pull`.
+Node agents pull images with it, and the command line pushes them. A registry may have several equivalent
+endpoints: Orchestra's built-in registry has one on each master (control plane server), and those are marked
+`in_cluster`. An endpoint `has_fallback` if the client can try another one when it fails. A `RegistrySession`
+handles HTTP with one endpoint.
+
+A "scope" is the access for which a request needs a bearer token, such as `repository:web:pull`.
 """
 
 import asyncio
@@ -36,13 +38,14 @@ T = TypeVar("T")
 _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
 _OCTETS: Final = {"Content-Type": "application/octet-stream"}
 _INDEX_DEPTH_MAX: Final = 4
-# The pauses between attempts to download a blob, for each round through all endpoints that brings no data.
+# The pause after a failed attempt to download a blob. The next value applies each time that all endpoints
+# have failed without sending data. When no value is left, the download fails.
 _PAUSES_S: Final = (0.0, 0.1, 0.5)
 # A download may be interrupted _INTERRUPTIONS_MAX times, and once more for each _BYTES_PER_INTERRUPTION
 # bytes that it has received.
 _INTERRUPTIONS_MAX: Final = 100
 _BYTES_PER_INTERRUPTION: Final = 1 << 16
-_OTHER_URLS_MAX: Final = 5
+_FOREIGN_URLS_MAX: Final = 5
 _NAMES_PER_PAGE: Final = 1000
 _PAGES_MAX: Final = 1000
 
@@ -70,13 +73,13 @@ class RegistryClient:
         self._needs_probe = len(endpoints) > 1 and all(each.in_cluster for each in endpoints)
         self._probe_lock = asyncio.Lock()
         if self._needs_probe:
-            # This header tells a master that the client knows other masters. If it cannot serve a request
-            # now, it then fails the request at once instead of waiting, and the client tries the next master.
+            # With this header, a master that is not ready fails the request at once, so that the client can
+            # try the next master. Without it, the master would make the request wait.
             endpoints = [
                 replace(each, headers=(*each.headers, HAS_OTHER_MASTERS), has_fallback=True)
                 for each in endpoints
             ]
-        # With `is_last` there is no other server to try, so the session itself retries after a server error.
+        # `is_last` means that no other server can be tried, so the session itself retries after a 5xx status.
         self._sessions = [RegistrySession(each, is_last=not each.has_fallback) for each in endpoints]
 
     async def __aenter__(self) -> Self:
@@ -99,8 +102,7 @@ class RegistryClient:
 
         data, content_type = await self._with_failover(get)
         parsed = parse_manifest(data, content_type)
-        # The second argument of `digest_of` is a digest whose algorithm is to be used.
-        if is_digest(version) and digest_of(data, version) != version:
+        if is_digest(version) and digest_of(data, like=version) != version:
             raise FormatError(f"the manifest does not match its digest {version}")
         return FetchedManifest(version if is_digest(version) else digest_of(data), data, parsed)
 
@@ -122,8 +124,8 @@ class RegistryClient:
     ) -> tuple[str, Manifest]:
         """Returns the digest of a version, which may be that of an index, and the manifest for a platform.
 
-        `node` describes the node's Python and C library. They matter for an image that `orchestra push` has
-        built without a base image, because that runs on top of the node's own files.
+        `node` describes the node's Python and C library. `orchestra push` can build an image that contains
+        only an application and uses the node's Python, so the chosen manifest must be compatible with them.
         """
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
@@ -140,9 +142,8 @@ class RegistryClient:
         failures_without_data = 0
         interruptions = 0
         # A foreign layer is not in the registry, but at one of its own URLs.
-        foreign_urls = [each for each in blob.urls if each.startswith(("http://", "https://"))][
-            :_OTHER_URLS_MAX
-        ]
+        foreign_urls = [each for each in blob.urls if each.startswith(("http://", "https://"))]
+        del foreign_urls[_FOREIGN_URLS_MAX:]
         foreign_url = None
         await self._prefer_fastest()
         while offset < blob.size:
@@ -164,8 +165,10 @@ class RegistryClient:
                     foreign_url = foreign_urls.pop(0)
                     continue
                 rounds = failures_without_data // len(self._sessions)
-                # For an endpoint without a fallback, the session has already retried an error status.
-                is_final = not error.is_transient or (error.status and not session.endpoint.has_fallback)
+                # If the server has answered with a transient error status and has no fallback,
+                # `session.request` has already repeated the request.
+                was_retried = error.status and not session.endpoint.has_fallback
+                is_final = not error.is_transient or was_retried
                 if (
                     is_final
                     or rounds == len(_PAUSES_S)
@@ -184,7 +187,7 @@ class RegistryClient:
         if blob.size > bytes_max:
             raise FormatError(f"the blob {blob.digest} is larger than {bytes_max} bytes")
         data = b"".join([chunk async for chunk in self.blob(repository, blob)])
-        if digest_of(data, blob.digest) != blob.digest:
+        if digest_of(data, like=blob.digest) != blob.digest:
             raise FormatError(f"a blob does not match its digest {blob.digest}")
         return data
 
@@ -294,8 +297,9 @@ class RegistryClient:
             sessions = self._sessions
             # If no master answers, the caller's request fails and reports why.
             with suppress(RegistryError):
-                at, _ = await first_to_succeed([partial(_ping, each) for each in sessions], (RegistryError,))
-                self._sessions = [*sessions[at:], *sessions[:at]]
+                pings = [partial(_ping, each) for each in sessions]
+                fastest, _ = await first_to_succeed(pings, failures=(RegistryError,))
+                self._sessions = [*sessions[fastest:], *sessions[:fastest]]
 
     async def _with_failover(self, attempt: Callable[[RegistrySession], Awaitable[T]]) -> T:
         """Runs `attempt` with one endpoint after another, until it succeeds or fails permanently."""
@@ -320,7 +324,7 @@ class RegistryClient:
 async def _ping(session: RegistrySession) -> None:
     """Returns once a server has answered with anything but a transient error. Raises: RegistryError."""
     try:
-        async with session.request("GET", session.url(""), ""):
+        async with session.request("GET", session.url(path=""), scope=""):
             pass
     except RegistryError as error:
         if error.is_transient:

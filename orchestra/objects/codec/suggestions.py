@@ -1,7 +1,7 @@
 """Finds the "did you mean" suggestions for misspelt or misplaced field names in manifests and selectors.
 
 A `Schema` describes the JSON fields of one API type. Iterating over it yields them, and `by_name` has them by
-their JSON names. A field's `schema` describes the objects in that field, and is None if it holds no objects.
+their JSON names. A field's `schema` is the Schema of its value or items, or None if those are not objects.
 """
 
 from orchestra.objects.codec.schema import Field, Schema

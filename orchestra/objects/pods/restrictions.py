@@ -53,6 +53,8 @@ def ignored_in_pod(spec: core.PodSpec) -> Iterator[tuple[str, str]]:
         yield "securityContext.seLinuxOptions", _NO_SELINUX
     if spec.resourceClaims:
         yield "resourceClaims", "nothing allocates devices: the pod runs without them"
+    # These are recent fields of Kubernetes. `schedulingGroup` names a group of pods to schedule together, and
+    # `evictionResponders` lists the components that are asked to shut the pod down when it is evicted.
     if spec.HasField("schedulingGroup"):
         yield "schedulingGroup", "it is ignored: the scheduler places each pod on its own"
     if spec.evictionResponders:

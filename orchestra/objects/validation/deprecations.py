@@ -1,6 +1,7 @@
-"""Warnings about labels, annotations and volume types that Kubernetes has deprecated, in its words.
+"""Warnings about deprecated labels, annotations and volume types, with the same texts as in Kubernetes.
 
-The modules in `objects/strategies`, which have each kind's rules for writes, call these functions.
+The modules in `objects/strategies`, which have each kind's rules for writes, call these functions. Each
+warning is a `Violation`, which has a field's path and a message.
 Source: Kubernetes' pkg/api/{pod,node,storage}.
 """
 
@@ -57,7 +58,7 @@ _REMOVED_VOLUMES = {
 
 
 def unavailable_volume_warning(path: str, field: str) -> Violation:
-    """Returns the warning about a volume type that no node provides. `field` is the type's name."""
+    """Returns the warning about a volume type, such as "rbd", that Orchestra does not implement."""
     if field not in _REMOVED_VOLUMES:
         return Violation(
             f"{path}.{field}", "no node provides such volumes: a pod that mounts it cannot start"
@@ -78,9 +79,10 @@ def deprecated_annotation_warnings(
             continue
         status, field = deprecation
         context = spec.securityContext if key == POD_SECCOMP else contexts.get(container)
-        # `profile` is the seccompProfile or appArmorProfile. For the other annotations, it has no `type`.
-        profile = getattr(context, field, None)
-        if not getattr(profile, "type", ""):
+        # Only the replacements seccompProfile and appArmorProfile have a `type`, which is "" if they are
+        # unset. For any other `field`, the warning is always given.
+        replacement = getattr(context, field, None)
+        if not getattr(replacement, "type", ""):
             yield Violation(f"{path}[{key}]", f'{status}; use the "{field}" field instead')
 
 

@@ -1,19 +1,19 @@
 """The node agent's userspace proxy: forwards TCP and UDP from ports of the node to the endpoints of Services.
 
-It serves what the node's nftables rules cannot: the node ports of some Services (see `serve_only`), and the
-host ports of a rootless agent. Where pods share the machine's network and cannot use cluster IPs,
+It serves what the node's nftables rules cannot, such as the host ports of a rootless agent, or a node port
+whose endpoints have another IP family than the node. If hostNetwork pods cannot reach cluster IPs,
 `network/fallback` gives each Service a loopback address instead, and this proxy serves those too.
 
 Its input is the catalog, the node's copy of all Services and EndpointSlices. The catalog is *offline* if it
 was loaded from the node's disk, and the control plane has not confirmed it yet.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
-A Service is *asleep* while its workload is scaled to zero. Each place of a Service that can scale to zero has
-a *gate*, which holds the connections that arrive while the Service is asleep until a pod has started.
+Orchestra can scale an idle workload to zero, and its Service is then *asleep*. Each place of a Service that
+can sleep has a *gate*, which holds the connections that arrive during the sleep until a pod has started.
 
-After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. Stopping
-its pod would reset those that the pod's server has not accepted yet. The first byte from the pod shows that a
-connection was accepted, so `sync` returns a task that waits for that byte on each connection.
+After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. Some of
+them may still be in the pod's listen backlog, and would be reset if the pod stopped now. So `sync` returns a
+task that waits until the pod has sent a byte on each connection, which proves that it has accepted them.
 """
 
 import asyncio
@@ -97,7 +97,7 @@ class NodePortProxy:
 
     @cached_property
     def sleeping(self) -> "SleepingPorts":
-        """The proxy's support for scaling to zero. It needs `enable_scale_to_zero`, and loads lazily."""
+        """Creates and removes the gates. Its module is imported only when a Service first needs one."""
         from orchestra_agent.network.userspace_proxy.sleeping import SleepingPorts
 
         assert self._get_waker is not None
@@ -116,7 +116,7 @@ class NodePortProxy:
         self._changed_services.update(self.catalog.service_keys())
 
     def set_router(self, router: Callable[[ServiceKey], list[ProxyRoute]] | None) -> None:
-        """Takes each Service's routes from `router`, from the next `sync` on.
+        """Makes the proxy call `router(key)` to compute a Service's routes, from the next `sync` on.
 
         Without a router, the only routes of a Service are its node ports.
         """
@@ -151,14 +151,14 @@ class NodePortProxy:
         while self._changed_services:
             key = self._changed_services.pop()
             answers += self._set_routes(key, self._routes(key))
-        # Through the lock, a call without changes still waits until a concurrent call has opened its sockets.
+        # Even a call without changes takes the lock, to wait until a concurrent call has opened its sockets.
         async with self._syncing:
             if self._places_changed:
                 self._places_changed = False
                 try:
                     routes = (balancer.route for balancer in self._balancers.values())
-                    # A route with `listens` False gets no socket, so that a hostNetwork pod can bind the
-                    # port.
+                    # `listens` is False if a hostNetwork pod needs to bind the port itself. The route then
+                    # only serves the connections that were accepted earlier.
                     await self._listeners.listen([route.proxy_port for route in routes if route.listens])
                 except BaseException:
                     self._places_changed = True
@@ -217,8 +217,8 @@ class NodePortProxy:
         """Gives the ports of a Service that can scale to zero their gates, which hold connections."""
         can_sleep = self._get_waker is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
-            # The Service may have been scaled to zero since an offline catalog was saved. With this flag, a
-            # connection that finds no working endpoint waits longer for one before it fails.
+            # An offline catalog may list endpoints of a Service that has since been scaled to zero.
+            # `may_be_asleep` extends the time for which a connection waits for a working endpoint.
             balancer.may_be_asleep = can_sleep and self.catalog.offline
             if can_sleep:
                 self.sleeping.update(balancer, sleeps=self.catalog.is_asleep(key))
@@ -285,10 +285,11 @@ class NodePortProxy:
         self._listeners.stop_accepting()
         until = asyncio.get_running_loop().time() + _DRAIN_S
         if self._listeners.ports:
-            # Connections that were accepted just now are not counted yet.
+            # Give asyncio time to add the connections that it has just accepted to `_connections`.
             await asyncio.sleep(_DRAIN_CHECK_S)
         while self._connections and asyncio.get_running_loop().time() < until:
             for connection in tuple(self._connections):
+                # Idle means that the endpoint was the last to send, and nothing was sent since the last call.
                 if connection.is_idle():
                     connection.close()
             await asyncio.sleep(_DRAIN_CHECK_S)

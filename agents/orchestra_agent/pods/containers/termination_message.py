@@ -3,9 +3,9 @@
 `container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it. The
 file is in the `PodDirectory`, the folder in which the node keeps a pod's files.
 
-If containers get Linux namespaces, the file is mounted at terminationMessagePath. On a node that runs
-containers as plain processes, nothing can be mounted. The environment variable TERMINATION_LOG has the file's
-path in both cases, so that one manifest works on all nodes.
+Normally the file is mounted at terminationMessagePath. But Orchestra can also run containers as plain
+processes, without a mount namespace, and then nothing can be mounted. The environment variable
+TERMINATION_LOG has the file's path in both cases, so that one manifest works on all nodes.
 """
 
 import os
@@ -20,12 +20,13 @@ from orchestra_agent.volumes.directory import PodDirectory
 
 TERMINATION_LOG_VARIABLE = "TERMINATION_LOG"
 _BYTES_MAX = 4096
+_MESSAGES_FOLDER = "last-words"
 _PATH_DEFAULT = "/dev/termination-log"
 
 
 def message_file(directory: PodDirectory, container: str, run: int) -> Path:
     """Returns the path on the node of one run's termination message."""
-    return directory.path / f"last-words/{container}/{run}"
+    return directory.path / f"{_MESSAGES_FOLDER}/{container}/{run}"
 
 
 def make_message_file(
@@ -49,7 +50,7 @@ def make_message_file(
         return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
-    # `volume` is normally the directory of the volume that `source` is in. This file is in no volume.
+    # `source` and `volume` differ only for the mount of a subPath. Here the file counts as the whole volume.
     return path, (VolumeMount(source=file, target=path, read_only=False, volume=file),)
 
 

@@ -1,7 +1,7 @@
 """Reads the CPU and memory counters of autoscaled pods' containers, cheaply enough to do it twice a second.
 
-`reporter.py` calls `NodeSampler`. A container's `run` is a counter that rises each time the container starts.
-Each run has its own cgroup.
+It is part of the node agent, where `reporter.py` calls `NodeSampler`. A "run" of a container lasts from one
+start to the next exit, and has its own cgroup. The integer `run` numbers the runs of one container.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
@@ -22,7 +22,7 @@ from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSa
 # The phases in which a container's process runs. Besides RUNNING, these are the steps of stopping it: its
 # preStop hook runs, its stop signal waits to be sent, and that signal has been sent.
 _RUNNING_PHASES: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
-# Memory does not grow without CPU time. So it is not read again until the container has used this much CPU.
+# An idle process hardly allocates. So memory is not read again until the container has used this much CPU.
 _BUSY_NS: Final = NS_PER_MS
 # memory.stat is expensive to read. It is read again only when the usage has changed by more than this
 # fraction of the working set.
@@ -31,7 +31,8 @@ _USAGE_CHANGE: Final = 0.02
 _MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
 # The most containers whose CPU file stays open. The node agent may be limited to 1,024 file descriptors.
 _OPEN_MAX: Final = 200
-# Without cgroups, a sample scans every process of the machine. The pause after it is this many times as long.
+# Without cgroups, a sample scans every process of the machine. The sampler then pauses for the scan's
+# duration times this factor, up to the maximum below.
 _SCAN_PAUSE_FACTOR: Final = 50
 _PAUSE_NS_MAX: Final = 2 * NS_PER_SECOND
 
@@ -52,19 +53,27 @@ class CounterFiles(NamedTuple):
 def find_counter_files(folders: Mapping[str, str]) -> CounterFiles | None:
     """Returns the counter files of containers' cgroups, or None unless both CPU and memory are counted.
 
-    `folders` has the directory of the parent of all pods' cgroups: one for each v1 controller, or one under
-    the key "" for cgroup v2.
+    `folders` maps each cgroup v1 controller, such as "memory", to its directory that contains the pods'
+    cgroups. For cgroup v2, it has a single such directory, under the key "".
     """
     if top := folders.get(""):
         if os.path.exists(f"{top}/memory.current"):
             group = f"{top}/{{}}"
-            files = f"{group}/memory.current", f"{group}/memory.stat"
-            return CounterFiles(f"{group}/cpu.stat", 1000, *files, "inactive_file")
+            return CounterFiles(
+                cpu=f"{group}/cpu.stat",
+                cpu_unit_ns=1000,
+                usage=f"{group}/memory.current",
+                stat=f"{group}/memory.stat",
+                inactive="inactive_file",
+            )
     elif folders.get("cpuacct") and folders.get("memory"):
-        cpu = folders["cpuacct"]
-        memory = folders["memory"]
-        files = f"{memory}/{{}}/memory.usage_in_bytes", f"{memory}/{{}}/memory.stat"
-        return CounterFiles(f"{cpu}/{{}}/cpuacct.usage", 1, *files, "total_inactive_file")
+        return CounterFiles(
+            cpu=folders["cpuacct"] + "/{}/cpuacct.usage",
+            cpu_unit_ns=1,
+            usage=folders["memory"] + "/{}/memory.usage_in_bytes",
+            stat=folders["memory"] + "/{}/memory.stat",
+            inactive="total_inactive_file",
+        )
     return None
 
 
@@ -139,7 +148,7 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
     """Yields the running containers of these pods, except ephemeral (debugging) containers."""
     wall_ns = clock.wall_ns()
     for uid in uids:
-        # A packed pod has finished, and is kept in a compact form that `get` would unpack.
+        # A "packed" pod has ended, and its state was serialized to save memory. `get` would deserialize it.
         if pods.is_packed(uid):
             continue
         # A pod's worker is the task that runs it. A container's `plan` has its settings from the manifest,
@@ -213,7 +222,7 @@ class NodeSampler:
         found: dict[str, dict[str, ContainerSample]] = {}
         for uid, name, run, age_ns in self._running(uids):
             used = usage.get(f"{uid}/{name}/{run}")
-            if used is not None and used.processes:
+            if used is not None and used.processes > 0:
                 cpu_ns = used.cpu_millis_total * NS_PER_MS
                 found.setdefault(uid, {})[name] = ContainerSample(run, age_ns, cpu_ns, used.memory_bytes)
         return found

@@ -17,7 +17,7 @@ _DIGITS_MAX: Final = 8
 
 def encode_timeout(seconds: float) -> bytes:
     """Encodes a timeout, rounded up, in the first of milliseconds, seconds and hours that fits."""
-    # Each pair of negations turns rounding down into rounding up.
+    # `-(-a // b)` divides and rounds up.
     ms = max(1, -int(-seconds * 1000 // 1))
     if ms < 10**_DIGITS_MAX:
         return b"%dm" % ms

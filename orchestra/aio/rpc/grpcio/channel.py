@@ -43,7 +43,9 @@ class GrpcioChannel:
             self._channel = grpc.aio.insecure_channel(target, options=options)
         else:
             credentials = grpc.ssl_channel_credentials(
-                tls.authorities or None, tls.key or None, tls.certificate or None
+                root_certificates=tls.authorities or None,
+                private_key=tls.key or None,
+                certificate_chain=tls.certificate or None,
             )
             self._channel = grpc.aio.secure_channel(target, credentials, options=options)
 
@@ -87,7 +89,7 @@ class GrpcioChannel:
         """Does nothing, because grpcio cannot change the keep-alive of an existing channel."""
 
     async def wait_until_unresponsive(self) -> None:
-        """Never returns, because grpcio cannot ping on demand."""
+        """Waits forever. It should return when an HTTP/2 ping goes unanswered, but grpcio has no ping API."""
         await asyncio.Event().wait()
 
     async def connected(self) -> None:
@@ -170,7 +172,10 @@ class GrpcioCall:
             await self._fail(error)
 
     async def _connected(self) -> None:
-        """Waits until messages can be written. grpc.aio's own wait would never end if the call ends first."""
+        """Waits until messages can be written.
+
+        grpcio's `wait_for_connection` would hang if the call ended before connecting, so this cancels it.
+        """
         connecting = asyncio.ensure_future(self._call.wait_for_connection())
         self._call.add_done_callback(lambda _: connecting.cancel())
         await connecting
@@ -216,6 +221,7 @@ class GrpcioCall:
             raise error
         code = await self._call.code()
         if code is grpc.StatusCode.OK:
+            # The call has succeeded, but the attempted operation, such as a write, came after its end.
             raise CallError(Code.OK, "the call has ended") from None
         raise call_error(
             grpc.aio.AioRpcError(

@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 
 class ReviewsService:
-    """Implements the Reviews service with `gate`, the master's authenticator and authorizer.
+    """Implements the Reviews service with `gate`, the API server's authenticator and authorizer.
 
-    The gate's `credential_cache` reads and writes the records with which users and nodes authenticate, such
-    as the dashboard's sessions. Its `keys` are the master's signing keys and the trusted CAs.
+    `gate.credential_cache` is a cache of the credentials in the cluster's store, including the dashboard's
+    sessions. Writes of credentials go through it too. `gate.keys` has the cluster's keys and trusted CAs.
     """
 
     def __init__(self, gate: Gate) -> None:
@@ -40,7 +40,7 @@ class ReviewsService:
         return await self._decision(CALLER.get().user, request)
 
     async def ReviewAccess(self, request: pb.ReviewAccessRequest, context: Context) -> pb.CanIResponse:
-        # The user has only the groups that the request names.
+        # No implicit groups, such as system:authenticated, are added to those in the request.
         user = reviewed_user(request.user.name, request.user.groups)
         action = request.action
         if not action.verb or bool(action.resource) == bool(action.path):
@@ -82,7 +82,7 @@ class ReviewsService:
         return pb.UserInfo(name=user.name, groups=user.groups)
 
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> "Certificate":
-        """Returns the CA certificates that clients should trust. The response has no client certificate."""
+        """Returns the CA certificates that clients should trust, in the response's field `authorities`."""
         await self._gate.credential_cache.wait_ready()
         return self._gate.keys.certificate()
 

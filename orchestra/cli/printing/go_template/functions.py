@@ -1,7 +1,8 @@
 """The functions that a template of `-o go-template` can call: Go's built-in ones, and kubectl's additions.
 
 Each raises TemplateError for a value that it does not accept. As in Go, strings are indexed by bytes.
-`to_go_bytes` and `from_go_bytes` convert to and from UTF-8, with surrogates for bytes that are not valid.
+`to_go_bytes` and `from_go_bytes` convert to and from UTF-8, with Python's error handler "surrogateescape".
+`sprint` and `printf` are like Go's fmt.Sprint and fmt.Sprintf.
 """
 
 import base64
@@ -26,8 +27,8 @@ class Function(NamedTuple):
     # The smallest and the largest number of arguments.
     arguments_min: int
     arguments_max: int = 100
-    # Whether it reads every item of its list and map arguments. Then each item counts towards the limit on
-    # the work that one execution of a template may do.
+    # Whether it reads every item of its list and map arguments. A template that takes too many steps is
+    # aborted, and each such item counts as a step.
     reads_all: bool = False
 
 
@@ -91,6 +92,7 @@ def _base64_decoded(text: Any) -> str:
         raise TemplateError("the text is not base64") from None
 
 
+# Each Function has the implementation, and the smallest and the largest number of arguments.
 # `and` and `or` are in template.py, because they do not evaluate all their arguments.
 FUNCTIONS: Final[Mapping[str, Function]] = {
     "not": Function(operator.not_, 1, 1),

@@ -31,7 +31,7 @@ class TemplateError(Exception):
 class Token(NamedTuple):
     """One word, constant or sign (punctuation, such as `|` or `:=`) of an action."""
 
-    # The name of the group of _TOKEN that has matched, or "" in the token that `parsing.py` makes for `}}`.
+    # The name of the group of _TOKEN that has matched, such as "field", or "" for the end of an action.
     kind: str
     text: str
     # Whether space precedes the token. That distinguishes `.a .b`, two operands, from `.a.b`, which is one.
@@ -97,7 +97,7 @@ def _unexpected_character_message(character: str) -> str:
 
 
 def to_go_bytes(text: str) -> bytes:
-    """Returns the bytes that Go would have for a string. Surrogates stand for bytes that are not UTF-8."""
+    """Encodes a string as UTF-8, as Go stores it. Surrogates stand for bytes that are not valid UTF-8."""
     return text.encode(errors="surrogateescape")
 
 

@@ -32,14 +32,14 @@ _BATCH_DELAY_SECONDS: Final = 0.1
 
 
 class ClusterHistory:
-    """Lasts as long as the process, whether this master leads or not. It is never written to disk."""
+    """The history in a master's memory. It is kept when the leader changes, and is never written to disk."""
 
     def __init__(self, begins: float) -> None:
         self.series = SeriesStore()
         self.timeline = Timeline()
         # The time at which the history starts. Nothing is known about earlier times.
         self.begins = begins
-        # The end of the last round of sampling. The samples before this time are complete.
+        # The time at which the last round of sampling ended. All samples up to that time have been added.
         self._complete = 0
         self._waiters: set[asyncio.Event] = set()
 
@@ -67,7 +67,7 @@ class ClusterHistory:
         for each in part.series:
             self.series.add((each.kind, each.namespace, each.name), each.samples)
         if part.series:
-            # `newest` is the time of the newest sample in any series. It stands in for the current time.
+            # Drop what has expired. Ages are measured from the time of the newest sample, not by a clock.
             self.series.expire(self.series.newest)
             self.timeline.expire(self.series.newest)
 
@@ -99,14 +99,14 @@ class ClusterHistory:
     async def _samples(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         part = pb.HistoryPart()
         size = 0
-        # `with_pods=True` includes the series of individual pods, and so selects all series.
+        # List every subject. With `with_pods=False`, individual pods would be left out.
         for subject in self.series.subjects(with_pods=True):
             # Lets other tasks run if the current iteration of the event loop has spent its time budget.
             await yield_if_due()
             series = self.series.get(subject)
             if series is not None and series.newest >= since:
                 kind, namespace, name = subject
-                # The samples from `since` up to the newest.
+                # Without an upper bound, `between` returns all samples from `since` on.
                 packed = series.between(since)
                 part.series.add(kind=kind, namespace=namespace, name=name, samples=packed)
                 size += len(packed) + _SERIES_OVERHEAD_BYTES

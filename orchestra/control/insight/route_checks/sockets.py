@@ -1,9 +1,9 @@
 """Asks the agents (the node daemons) on which TCP ports their pods listen, and caches the answers.
 
-The diagnosis of why an Ingress or a Gateway route fails uses this to check a Service's targetPort
-(`services.py`). A container's `ports` are only a declaration: a server may listen on a port that is not
-declared, or fail to listen on one that is. So the diagnosis relies on the sockets in the pod's network
-namespace.
+Orchestra can explain why an Ingress or a Gateway route fails. As part of that, `services.py` checks whether a
+Service's pods listen on its targetPort. A container's `ports` are only a declaration: a server may listen on
+a port that is not declared, or fail to listen on one that is. So the check relies on the sockets in the pod's
+network namespace.
 """
 
 import asyncio
@@ -39,11 +39,11 @@ class PodSockets(NamedTuple):
 
 
 class SocketCache:
-    """The latest answer for each pod. Agents older than 0.6.0 do not answer.
+    """The latest answer for each pod. Agents older than Orchestra 0.6.0 report no sockets.
 
     `hub` has a "session", an open gRPC stream, with the agent of each connected node. Long loops call
-    `yield_if_due`, which lets other tasks run once a time budget is spent. `for_response` selects the budget
-    that is meant for building API responses.
+    `yield_if_due` so that they do not block the event loop. With `for_response=True`, they get their share of
+    its time as API responses do, and need not wait behind the controllers' background work.
     """
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
@@ -94,7 +94,8 @@ class SocketCache:
 
     async def _ask(self, session: AgentSession, pods: Sequence[PodId]) -> None:
         time_ns = self._clock.wall_ns()
-        # The report is None if the agent does not answer in time.
+        # Agents report sockets through the same request as resource usage, hence `usage_queries`. The report
+        # is None if the agent does not answer in time.
         report = await self._hub.usage_queries.ask_sockets(session, [pod.uid for pod in pods])
         answers = {} if report is None else {each.uid: each for each in report.sockets}
         for pod in pods:

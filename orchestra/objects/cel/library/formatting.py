@@ -1,10 +1,11 @@
 """CEL's string method `format`, as in `"%s of %d".format([a, b])`, in the version that Kubernetes uses.
 
 As in Go, a "clause" is a placeholder such as `%.2f`, and its "verb" is the final letter. A value's "kind" is
-the name of its CEL type. `compiler/literals.py` also uses the parser here, to check constant templates.
+the name of its CEL type, such as "int" or "list".
 
-`run` is the state of one evaluation. Its `charge_*` methods deduct from the work that the evaluation may
-still do, and raise an exception when that budget is used up.
+`run` is the state of one evaluation, which may do only a limited amount of "work": one unit is visiting one
+value, or creating a few characters. `run.charge_work(units)` and `run.charge_string(characters)` count
+towards that limit, and raise an exception when it is exceeded.
 """
 
 import math
@@ -25,16 +26,18 @@ from orchestra.objects.cel.values import Duration, Timestamp, TypeValue, kind_of
 # Literal text, or a clause. The groups are the text, the precision and the verb.
 _PIECE: Final = re.compile(r"([^%]+)|%(?:\.([0-9]*))?(.?)", re.DOTALL)
 _PRECISION_MAX: Final = 999
+_WORK_PER_ELEMENT: Final = 4
+# The kinds int, uint, double, bool, string and bytes, and those of durations and timestamps.
+_SCALARS: Final = tuple(cel_type.value_kind for cel_type in COMPARABLE)
 _INTEGERS: Final = ("int", "uint")
 _HEX: Final = (
     (*_INTEGERS, "string", "bytes"),
     "only integers, byte buffers, and strings can be formatted as hex",
 )
-# For each verb: the kinds of values that it accepts, and its error message for other kinds. COMPARABLE has
-# the scalar types, whose values can be ordered with `<`, and `value_kind` is a type's kind.
+# For each verb: the kinds of values that it accepts, and its error message for other kinds.
 _VERBS: Final = {
     "s": (
-        (*(of_type.value_kind for of_type in COMPARABLE), "list", "map", "type", "null_type"),
+        (*_SCALARS, "list", "map", "type", "null_type"),
         "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, "
         "durations, and timestamps",
     ),
@@ -145,7 +148,7 @@ def _format_as_string(run: EvalRun, value: Any) -> str:
 
 def _format_element(run: EvalRun, value: Any) -> str:
     """Formats an element of a list or map for `%s`. Unlike at the top level, strings are quoted."""
-    run.charge_work(4)
+    run.charge_work(_WORK_PER_ELEMENT)
     match value:
         case str():
             return quote_string(run, value)
@@ -160,6 +163,7 @@ def _format_element(run: EvalRun, value: Any) -> str:
     return _format_as_string(run, value)
 
 
-# The CEL functions that this module defines. `method` takes the name, the types of the receiver and the
-# arguments, the result's type, the implementation, and a function that computes the CEL cost of a call.
-OVERLOADS: Final = (method("format", (STRING, list_of(DYN)), STRING, _format, first_argument_scan_cost),)
+# Declares `string.format(list(dyn)) -> string`. A call's CEL cost grows with the length of the template.
+OVERLOADS: Final = (
+    method("format", (STRING, list_of(DYN)), STRING, implementation=_format, cost=first_argument_scan_cost),
+)

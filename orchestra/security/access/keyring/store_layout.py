@@ -7,11 +7,12 @@ secret with which a machine joins the cluster.
 from typing import Final
 
 PREFIX: Final = b"/orchestra/"
-# The message `Trust`. It has the cluster's certificate authorities, and the cluster's secret keys (for
-# signing, and for encrypting Secrets). Each master has a copy of those keys, encrypted with its public key.
+# The message `Trust`. It has the cluster's certificate authorities, and the secret keys with which the
+# cluster signs, and encrypts Secrets. It has the secret keys once for each master, encrypted so that only
+# that master can read them.
 TRUST: Final = PREFIX + b"trust"
 # The prefix of the credentials of users and nodes, and of join tokens. The credential's ID follows.
 CREDENTIALS: Final = PREFIX + b"credentials/"
-# An empty value that is written with every change of the store keys above, so that its revision shows whether
-# a master's cache of their values is current.
+# A key with an empty value, which is rewritten with every change of TRUST or of a credential. A master checks
+# this one key's revision to find out whether its cache of all those values is current.
 CHANGES: Final = PREFIX + b"changes"

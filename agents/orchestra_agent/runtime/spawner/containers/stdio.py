@@ -17,6 +17,7 @@ import sys
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
@@ -119,16 +120,16 @@ def _terminal_in(root: str) -> tuple[int, int]:
 def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str) -> Stdio:
     """Creates the standard streams of a command in a container whose root directory is `root`.
 
-    `streams` has the options of an interactive command. Without it, the spawner collects the output. For a
-    terminal, this adds TERM to the environment. Raises: OSError.
+    `streams` has the options of an interactive command. If it is None, the command gets no stdin, and one
+    pipe for both outputs. For a terminal, this adds TERM to the environment. Raises: OSError.
     """
     if streams is None:
         return _one_pipe()
     if streams["tty"]:
         config["env"] = {"TERM": "xterm", **config["env"]}
         if config["security"] and config["security"]["of_image"]:
-            # `of_image` means that the container runs an image, not the node's own programs. Like containerd,
-            # override the container's own TERM, which is often "dumb".
+            # `of_image` is true if the container's root file system is an image, and not the node's files.
+            # Like containerd, override the container's own TERM, which is often "dumb".
             config["env"]["TERM"] = "xterm"
         return _terminal(streams["rows"], streams["columns"], root)
     return _pipes(stdin=streams["stdin"], large=True)
@@ -137,8 +138,9 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
 def for_container(config: ProcessConfig, *, own_terminal: bool) -> Stdio:
     """Creates the standard streams of a container, as its manifest says (tty, stdin). Raises: OSError.
 
-    With `own_terminal`, a terminal must come from the container's own /dev/pts, which does not exist yet. So
-    a socket pair is returned instead, through which the forked child sends the terminal (`use_own_terminal`).
+    `own_terminal` asks for a terminal from the container's own /dev/pts, which is not mounted yet. So this
+    returns a socket pair as a placeholder. The forked child later creates the terminal, and sends its master
+    side back through the socket (see `use_own_terminal`).
     """
     if not config["tty"]:
         return _pipes(stdin=config["stdin"])
@@ -169,6 +171,7 @@ def use_own_terminal() -> None:
     """
     master, slave = _terminal_in("")
     with socket.socket(fileno=os.dup(1)) as spawner:
+        # A descriptor can only be sent along with at least one byte of data. The byte's value is ignored.
         spawner.sendmsg([b"+"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, master.to_bytes(4, sys.byteorder))])
     os.close(master)
     with contextlib.suppress(FileExistsError):

@@ -41,6 +41,7 @@ def make_devices(dev: str) -> None:
 
 def mount_dev(root: str) -> None:
     """Fills a container's /dev by bind mounts, which need no right to create devices. Raises: OSError."""
+    # The source of a tmpfs mount, here "orchestra", is only a label.
     syscalls.mount("orchestra", f"{root}/dev", "tmpfs", syscalls.MS_NOSUID, "mode=755,size=64k")
     bind_devices(root)
 
@@ -49,7 +50,8 @@ def bind_devices(root: str) -> None:
     """Bind-mounts the node's standard devices into an empty /dev below `root`. Raises: OSError."""
     for name in DEVICES:
         bind_device(root, f"/dev/{name}", f"/dev/{name}")
-        # These are the node's files, whose modes must not change. Reading and writing still work.
+        # A read-only mount keeps the container from changing the mode or owner of the node's device file.
+        # It does not prevent reading from or writing to the device.
         syscalls.mount_read_only(f"{root}/dev/{name}")
     add_links(f"{root}/dev")
 
@@ -62,7 +64,8 @@ def mount_message_queues(root: str, *, host_ipc: bool) -> None:
     except PermissionError:
         if not host_ipc:
             raise
-        # A user namespace may mount mqueue only for its own IPC namespaces. Queues also work without a mount.
+        # In a user namespace, mounting mqueue for the node's IPC namespace is forbidden. Bind the node's
+        # /dev/mqueue instead, if it has one. mq_open(3) works even if nothing is mounted.
         if os.path.ismount("/dev/mqueue"):
             syscalls.mount("/dev/mqueue", target, "", syscalls.MS_BIND)
 
@@ -78,7 +81,7 @@ def node_devices() -> list[str]:
 
 
 def copy_node_devices(root: str, folder: str = "/dev") -> None:
-    """Adds the node's present devices that the /dev below `root` lacks. Raises: OSError.
+    """Adds each of the node's devices that the /dev below `root` lacks. Raises: OSError.
 
     They are created as new device files, so that a change of their owners or modes stays in the container.
     Where that is not permitted, they are bind-mounted.
@@ -91,7 +94,7 @@ def copy_node_devices(root: str, folder: str = "/dev") -> None:
             # The device was unplugged.
             continue
         if stat.S_ISDIR(status.st_mode):
-            # Skip the container's mount points: /dev/pts, /dev/shm, /dev/mqueue, and those of `bind_device`.
+            # Skip a directory that is already a mount point in the container, such as /dev/pts or /dev/shm.
             if not os.path.ismount(target) and os.access(entry.path, os.R_OK | os.X_OK):
                 copy_node_devices(root, entry.path)
         elif stat.S_IFMT(status.st_mode) in (stat.S_IFCHR, stat.S_IFBLK):

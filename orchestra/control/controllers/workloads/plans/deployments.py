@@ -101,6 +101,7 @@ class _Planner:
         revision = deployment_revisions.max_revision(draft.original for draft in self.old) + 1
         if self.new is not None:
             changed = self.new.changed
+            # `exists` is whether the ReplicaSet is already stored in the cluster.
             deployment_revisions.annotate_new(deployment, changed, revision, exists=True)
             if changed.spec.minReadySeconds != deployment.spec.minReadySeconds:
                 changed.spec.minReadySeconds = deployment.spec.minReadySeconds
@@ -111,13 +112,14 @@ class _Planner:
             return
         if not create:
             return
+        # `new=None` says that the new ReplicaSet does not exist yet.
         size = deployment_scaling.new_size(deployment, self.drafts, new=None)
-        new = deployment_revisions.new_set(deployment, size)
+        new = deployment_revisions.new_set(deployment, replicas=size)
         deployment_revisions.annotate_new(deployment, new, revision, exists=False)
         replicas = wanted_replicas(deployment)
-        # The ReplicaSet's annotations record the Deployment's spec.replicas, without and with maxSurge.
+        # This sets the ReplicaSet's annotations deployment.kubernetes.io/desired-replicas and max-replicas.
         deployment_revisions.annotate_sizes(
-            new, replicas, replicas + deployment_scaling.max_surge(deployment)
+            new, desired=replicas, maximum=replicas + deployment_scaling.max_surge(deployment)
         )
         self.create = new
         self._copy_revision_number(new)
@@ -207,7 +209,7 @@ class _Planner:
         return tuple(ReplicaSetChange(draft.original, draft.changed) for draft in changed_drafts)
 
     def finish(self, *, progress: bool) -> DeploymentPlan:
-        """Returns the plan. With `progress`, the status also reports how the rollout is progressing."""
+        """Returns the plan. With `progress`, it also updates the status's condition Progressing."""
         deployment = apps.Deployment()
         deployment.CopyFrom(self.deployment)
         deployment.status.CopyFrom(self.draft_status)
@@ -240,8 +242,8 @@ def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
         return planner.finish(progress=False)
     # If the Deployment was paused or resumed, this records that in the condition Progressing.
     deployment_status.report_pause(deployment, planner.draft_status, now_ns)
-    # `is_scaling` means that spec.replicas has changed since a non-empty ReplicaSet was last scaled. That is
-    # handled first, without advancing the rollout.
+    # `is_scaling` means that the Deployment's spec.replicas has changed since a ReplicaSet that has replicas
+    # was last scaled. The ReplicaSets are then scaled first, without advancing the rollout.
     if deployment.spec.paused or deployment_scaling.is_scaling(deployment, planner.drafts):
         planner.sync_new(create=False)
         # This distributes the Deployment's replicas over its ReplicaSets.

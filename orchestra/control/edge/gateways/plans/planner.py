@@ -4,10 +4,10 @@ A plan is the result for one object: its conditions, and its entries for the rou
 nodes' proxies get their routing rules. `gateways/controllers.py` reports changes and calls `plan` for each
 outdated object. A "route" is an HTTPRoute or a GRPCRoute.
 
-Plans are connected by facts (see `inputs.py`). A fact is a tuple that names an object, or a statement that
-one plan provides for others, such as "this ReferenceGrant permits that reference". A plan reads through
-`PlanInputs`, which notes each fact that it looks up as a dependency. When a fact changes, only the plans that
-depend on it become outdated.
+A *fact* is a tuple that stands for something on which a plan can depend. It is either the name of an object,
+such as ("Service", NAMESPACE, NAME), or a statement that one plan provides for others, such as "this
+ReferenceGrant permits that reference". A plan looks facts up through `PlanInputs`, which records each as a
+dependency. When a fact changes, only the plans that depend on it become outdated.
 """
 
 from collections import OrderedDict
@@ -153,24 +153,27 @@ class Planner:
             if class_ref in self.classes:
                 plan = plan_gateway(resource, self.classes[class_ref], inputs, self._ports, self.gateways)
         if before and plan and before.age != plan.age:
-            # `age` contains the creation time, so the Gateway was deleted and recreated. Of two Gateways that
-            # conflict on a port of the nodes, the older one gets the port, so this one may now lose it.
-            # Removing its facts makes the conflicting Gateways' plans outdated.
+            # `age` is (creation time, ResourceRef), so the Gateway was deleted and recreated. Gateways may
+            # share a port such as 443 on the nodes' own addresses, where the older one wins any conflict.
+            # Removing this Gateway's facts gets the Gateways that had lost against it planned again.
             self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
             # The routes that refer to this Gateway depend on its listeners.
             self.invalidate_dependents(ref)
-        # The keys of `plan.fronts` are the Gateway's port numbers, each of which was allocated a port on the
-        # nodes' proxies. Free the allocations of removed ports, and retry the Gateways that wait for one.
-        if self._ports.keep_only(ref, plan.fronts if plan else ()):
+        # Each port of a Gateway is allocated a port on the nodes' proxies. Free the allocations that are no
+        # longer needed, and plan the Gateways again that have found no free port.
+        gateway_ports = plan.fronts.keys() if plan else ()
+        has_freed_ports = self._ports.keep_only(ref, gateway_ports)
+        if has_freed_ports:
             self.invalidate_dependents(FREE_PORT_FACT)
         if plan is None:
             self.gateways.pop(ref, None)
             # Remove the route table entries that an earlier plan of this Gateway has added.
-            for source in table_source_names(ref):
-                self._table.remove(source)
+            for entry_name in table_source_names(ref):
+                self._table.remove(entry_name)
             return ()
         self.gateways[ref] = plan
+        # These entries have the Gateway's ports, host names and certificates, and no routing rules.
         for table_entry in routes_of_gateway(plan):
             self._table.put(table_entry)
         return facts_of_gateway(plan)
