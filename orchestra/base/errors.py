@@ -31,8 +31,8 @@ class Violation(NamedTuple):
     def lenient(self) -> bool:
         """Whether the earlier release Orchestra 0.4.0 accepted objects with this violation.
 
-        The Kubernetes REST API rejects such an object. Orchestra's own gRPC API stores it and returns a
-        warning, so that old clients still work, unless the object is a custom resource.
+        The Kubernetes REST API rejects such an object. Orchestra's own gRPC API only warns about it, so that
+        old clients still work. A custom resource is rejected by both APIs.
         """
         return isinstance(self, LenientViolation)
 
@@ -55,7 +55,7 @@ class UsageError(OrchestraError):
 
 
 class Reported(OrchestraError):
-    """Some parts of a command failed, and the others succeeded. `lines` has a message for each failure."""
+    """A command has failed for some of its items. `lines` has the error message for each of those."""
 
     def __init__(self, lines: Sequence[str]) -> None:
         super().__init__("\n".join(lines))
@@ -72,14 +72,14 @@ class ApiError(OrchestraError):
     """
 
     reason: ClassVar[str] = "InternalError"
-    # Whether an admission webhook or an admission policy caused the error. A retry may then succeed, because
-    # the webhook or policy may decide differently later.
+    # Whether an admission webhook or an admission policy caused the error. Controllers may retry such a write
+    # unchanged, because the webhook may recover or the policy may be edited.
     is_from_review = False
     # For an error of an admission webhook: the fields of the Status object, which the REST API returns
     # unchanged.
     given_status: dict[str, object] | None = None
-    # Whether the function `invalid` below has built the message from `violations`. Only then may the REST
-    # API rebuild the message, after it has changed the violations' paths to match Kubernetes'.
+    # True if `message` was generated from `violations` by the function `invalid` below. Code that edits the
+    # violations may then generate it again, without losing a hand-written message.
     message_lists_violations = False
 
     def __init__(
@@ -192,6 +192,7 @@ class InternalError(ApiError):
     reason = "InternalError"
 
 
+# One class for each `reason`, so that a client can raise the error that a response names.
 API_ERRORS: tuple[type[ApiError], ...] = (
     NotFound,
     AlreadyExists,
@@ -229,7 +230,7 @@ def not_found(resource: str, name: str) -> NotFound:
 
 
 def forbidden(resource: str, name: str, why: str) -> Forbidden:
-    """Returns the error for a write that a rule refuses, with Kubernetes' wording."""
+    """Returns the Forbidden error for a write to the named object, with Kubernetes' wording."""
     return Forbidden(refusal(f'{resource} "{name}"', why), kind=resource, name=name)
 
 

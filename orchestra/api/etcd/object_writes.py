@@ -1,7 +1,8 @@
 """Handles puts and deletes of Kubernetes objects (the keys under /registry/) that arrive through etcd's API.
 
-`kv.py` calls it. A cluster-admin writes directly to the store. For any other caller, the write becomes a
-create, update or delete of the Kubernetes API, so that it cannot bypass validation and admission.
+Orchestra embeds its own key-value store in place of etcd, and can serve etcd's gRPC API on it. `kv.py`, that
+API's KV service, calls this module. A cluster-admin writes directly to the store. For any other caller, the
+write becomes a create, update or delete of the Kubernetes API, so that it passes validation and admission.
 
 `right_to(verb, key)` parses a key into RBAC attributes: the resource, the namespace and the name that the key
 stands for. `BY_PLURAL` has the built-in kinds by their resource names, such as "pods".
@@ -23,8 +24,8 @@ from orchestra.store.objects import ObjectStore
 class ObjectWrites:
     """Writes objects for callers of etcd's API. The methods take keys under /registry/, and raise ApiError.
 
-    gate: the API server's access control, which also has the keys for encryption at rest.
-    objects: the ObjectStore that serves API requests, including the admission plugins that check the caller.
+    gate: authorizes API requests. `gate.keys` are the keys for encryption at rest.
+    objects: validates, admits and stores API objects. `objects.store` is the key-value store that it uses.
     """
 
     def __init__(self, gate: Gate, objects: ObjectStore) -> None:
@@ -36,8 +37,8 @@ class ObjectWrites:
 
         It is False for a cluster-admin, who may write any bytes, to repair objects that the API cannot read.
         """
-        # CALLER is a context variable with the current request's caller. EVERYTHING is the permission that
-        # only a cluster-admin has.
+        # CALLER is a context variable with the current request's caller. EVERYTHING asks for all verbs on all
+        # resources, which only a cluster-admin is allowed.
         return not await self._gate.allows(CALLER.get().user, EVERYTHING)
 
     async def encrypt_put(self, put: Put) -> Put:

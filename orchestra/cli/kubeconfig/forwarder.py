@@ -6,7 +6,7 @@ port and the masters' addresses. The forwarder does not terminate TLS, so client
 another local user who connects gains no access. The exception is an insecure cluster, whose masters have no
 TLS: there the forwarder terminates it, because clients run a plugin only for an HTTPS server.
 
-It exits when it has been idle for a while and all processes that have run the plugin have exited.
+It exits when it has been idle for a while and every client (such as kubectl) that ran the plugin has exited.
 """
 
 import asyncio
@@ -42,11 +42,11 @@ IDLE_SECONDS: Final = 5 * RENEWAL_SECONDS
 
 
 def has_living_clients(path: str) -> bool:
-    """Whether a process that has run the profile's plugin still runs. Removes the records of the others."""
+    """Whether a client that ran the plugin is still alive. `path` is the profile's path."""
     if IS_WINDOWS:
         # On Windows the plugin cannot find out the pid of the client that ran it, so assume that one runs.
         return True
-    # This folder has an empty file for each such process, named by its pid.
+    # The plugin leaves an empty file here, named by its client's pid. Those of dead clients are removed.
     folder = clients_folder(path)
     found = False
     with contextlib.suppress(FileNotFoundError):
@@ -64,8 +64,9 @@ class Forwarder(MasterRelay):
 
     The base class accepts connections, calls `_serve` for each, and stops when `_should_keep_running` returns
     False. It keeps the open connections in `_connections`, and the time when the last one ended in
-    `_used_at`. Its `_choose_master` probes the masters, and returns an address ("" if none answers) and a
-    description of the problem. `_assign_master` also records that address for the current connection.
+    `_used_at`. Its `_choose_master` probes the masters, and returns an address ("" if none answers) and an
+    error message. `_assign_master` returns only the address, and makes the base class close the connection
+    that is being served if that master fails while another one is ready.
     """
 
     def __init__(self, path: str) -> None:
@@ -101,8 +102,8 @@ class Forwarder(MasterRelay):
             async with asyncio.timeout(LONG_TIMEOUT_SECONDS):
                 first = await loop.sock_recv(client, CHUNK_BYTES)
             if first == hello:
-                # The plugin checks the forwarder. Reload the profile, echo the greeting, and add the problem
-                # if no master answers.
+                # This connection is the plugin's check. It gets the greeting back, followed by an error
+                # message if no master answers. `_should_keep_running` is called only to reload the profile.
                 self._should_keep_running()
                 await loop.sock_sendall(client, hello)
                 master, problem = await self._choose_master()
@@ -112,7 +113,7 @@ class Forwarder(MasterRelay):
                 # That byte is the record type of a TLS handshake.
                 master = await self._assign_master()
                 if master:
-                    # The profile has its own TLS key only for an insecure cluster.
+                    # `own_key` is the forwarder's TLS private key. It is set only for an insecure cluster.
                     relay = self._relay_without_tls if self._profile.own_key else relay_bytes
                     await relay(client, first, master)
 
@@ -179,9 +180,9 @@ class _Tls:
 
 
 async def _main(path: str) -> None:
-    # A master admits local processes of its own system user without credentials. Any user can connect through
-    # this process, so it must not get that trust. It marks itself by setting its soft RLIMIT_LOCKS to 0,
-    # which the master checks.
+    # A master requires no credentials from a local process that runs as the master's Unix user. Any local
+    # user could exploit that by connecting through this process. `marked_as_relay` makes the masters require
+    # credentials on this process's connections.
     with marked_as_relay():
         await Forwarder(path).run()
 

@@ -1,7 +1,7 @@
 """Reads the objects that `orchestra can-reach` needs, and records which of them the user may not read.
 
-That command reports whether NetworkPolicies allow a connection. A missing permission does not fail it: it
-then reports that it cannot tell whether the connection is allowed, or adds a note to its answer.
+That command reports whether NetworkPolicies allow a connection. If the user may not read some object, the
+command still answers: it either says that the result is unknown, or adds a caveat to the result.
 """
 
 from collections.abc import Iterable
@@ -27,10 +27,11 @@ class ReachabilityReader:
         self.namespaces: list[core.Namespace] = []
         # The addresses and ports of the API servers.
         self.api_servers: frozenset[ApiServer] = frozenset()
-        # The namespaces whose policies, and those whose labels, the user may not read.
+        # The namespaces whose NetworkPolicies the user may not list.
         self.hidden_policies: set[str] = set()
+        # The namespaces whose labels are unknown, because the Namespace could not be read.
         self.hidden_labels: set[str] = set()
-        # Sentences that qualify the answer, each once.
+        # The caveats to print with the answer, as an ordered set.
         self.notes: dict[str, None] = {}
         # The cache of `list_all_namespaces`.
         self._lists: dict[Kind, list[Any]] = {}
@@ -53,7 +54,7 @@ class ReachabilityReader:
         """Lists a kind in all namespaces, or only in the command's current namespace if that is forbidden."""
         if kind not in self._lists:
             try:
-                self._lists[kind] = list((await self.session.client.list(kind, "")).items)
+                self._lists[kind] = list((await self.session.client.list(kind, namespace="")).items)
             except Forbidden:
                 self._lists[kind] = []
                 with suppress(Forbidden):
@@ -75,7 +76,7 @@ class ReachabilityReader:
         """Reads some namespaces. One that cannot be read gets only the standard label with its name."""
         for name in sorted(names):
             try:
-                self.namespaces.append(await self.session.client.get(NAMESPACE, "", name))
+                self.namespaces.append(await self.session.client.get(NAMESPACE, namespace="", name=name))
             except (Forbidden, NotFound):
                 self.hidden_labels.add(name)
                 known = meta.ObjectMeta(name=name, labels={NAME_LABEL: name})

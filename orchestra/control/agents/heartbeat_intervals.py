@@ -17,8 +17,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # The most agents that one master serves.
 SESSIONS_MAX: Final = 10_000
-# A cluster with more nodes than this is large. Its agents connect to any master, and the other masters
-# forward the sessions to the leader. This is only the default: the leader's `ControllerSettings` decide.
+# The default of the setting `large_nodes`: a cluster with more nodes is large. In a large cluster the agents
+# spread their connections over all masters, which forward the sessions to the leader.
 LARGE_NODES: Final = ControllerSettings().large_nodes
 # A shrinking cluster keeps its pace until it is down to this percentage of that pace's size threshold.
 _HYSTERESIS_PERCENT: Final = 80
@@ -35,9 +35,8 @@ class Pace:
     keepalive: Keepalive
     is_large: bool = True
     # Added to the duration of each node's lease, to cover the time that all agents need to reach a new
-    # leader. The lease (not a Lease object) is a deadline that the leader extends by answering heartbeats. If
-    # it passes, the agent kills pods such as those of StatefulSets, so that they can be replaced on another
-    # node without two copies running at once.
+    # leader. The lease is not a Lease object, but a deadline that each answered heartbeat moves forward. An
+    # agent that cannot renew it stops its StatefulSet pods in time, so the leader can safely replace them.
     lease_extension_ms: int = 0
 
     @property
@@ -59,11 +58,11 @@ SMALL_CLUSTER_PACE: Final = Pace(5000, SESSION_KEEPALIVE, is_large=False)
 # The paces of large clusters, largest first. Each applies above the given multiple of LARGE_NODES.
 _LARGE_PACES: Final = (
     (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
-    (10, Pace(15_000, Keepalive(3000, 4000, without_calls=True), lease_extension_ms=30_000)),
-    (3, Pace(10_000, Keepalive(2000, 3000, without_calls=True))),
-    # The ping timeout is 500 ms above a small cluster's. Agents add a multiple of this difference to their
-    # timeout for connecting, which they need because a master may be busy with other agents' TLS handshakes.
-    (1, Pace(5000, Keepalive(1000, 2500, without_calls=True))),
+    (10, Pace(15_000, Keepalive(3000, timeout_ms=4000, without_calls=True), lease_extension_ms=30_000)),
+    (3, Pace(10_000, Keepalive(interval_ms=2000, timeout_ms=3000, without_calls=True))),
+    # Keep this `timeout_ms` above a small cluster's. The higher it is, the longer an agent also waits for a
+    # new connection. It needs that time, because the master may be busy with other agents' TLS handshakes.
+    (1, Pace(5000, Keepalive(interval_ms=1000, timeout_ms=2500, without_calls=True))),
 )
 
 

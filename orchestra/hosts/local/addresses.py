@@ -1,7 +1,7 @@
 """Reserves loopback addresses and ports for a cluster that runs on one machine, as in `orchestra up`.
 
 Several such clusters may run at once. So each reserves an "address block", 127.77.N.0/24, in which every
-master (m1, m2, ...) and every node's agent has an address of its own.
+master (control plane server: m1, m2, ...) and every node agent (Orchestra's kubelet) has its own address.
 """
 
 import json
@@ -27,7 +27,7 @@ MASTERS_MAX = 7
 PEER_PORT = 7071
 # The port of each master's etcd-compatible API.
 ETCD_PORT = 2379
-# The load balancer of the cluster with address block N prefers this port plus N.
+# The optional load balancer in front of the masters' APIs prefers this port plus the block's number.
 BALANCER_PORT = 7200
 # Free ports are picked from this range. It is above Linux's ephemeral range, in which an outgoing connection
 # could take a port before its server binds it.
@@ -60,7 +60,7 @@ def reserve_block(wanted: int | None = None, *, is_persistent: bool = False) -> 
     """Reserves an unused address block, or exactly the block `wanted`.
 
     `is_persistent` says that the cluster will need the same block after a restart. It then gets a random
-    block instead of the lowest, because other clusters are unlikely to take that one meanwhile.
+    block. Other clusters take the lowest free one, so a random one is probably still free at the restart.
 
     Raises: OrchestraError if the wanted block, or every block, is taken.
     """
@@ -117,8 +117,7 @@ def free_ports(count: int) -> list[int]:
 def reserve_for_masters(data_dir: Path, masters: int) -> AddressBlock:
     """Reserves an address block for the cluster with this data directory and this number of masters.
 
-    If there is more than one master, they store each other's addresses, so they get the block of their last
-    run again.
+    Several masters save each other's Raft addresses on disk, so they get the same block as in their last run.
 
     Raises: OrchestraError if the directory has another number of masters.
     """
@@ -128,8 +127,8 @@ def reserve_for_masters(data_dir: Path, masters: int) -> AddressBlock:
         count = int(saved["masters"])
         number = int(saved["block"])
     except FileNotFoundError:
-        # The directory is new, or it has a single master, for which the file is not written.
-        # Master m1 writes identity.json when it first starts.
+        # Only a cluster of several masters has that file. So the directory either is new, or has run a single
+        # master, which has then left its identity.json.
         count = 1 if (data_dir / "m1" / "identity.json").exists() else 0
         number = None
     except (ValueError, KeyError, TypeError) as error:
@@ -155,8 +154,8 @@ def balancer_address(block: AddressBlock, masters: Collection[str]) -> str:
     The port is derived from the block, so that it stays the same when the cluster is restarted.
     """
     preferred = BALANCER_PORT + block.number
-    is_of_master = f"127.0.0.1:{preferred}" in masters
-    return f"127.0.0.1:{free_port(0 if is_of_master else preferred)}"
+    is_taken_by_master = f"127.0.0.1:{preferred}" in masters
+    return f"127.0.0.1:{free_port(preferred=0 if is_taken_by_master else preferred)}"
 
 
 def api_addresses(block: AddressBlock, masters: int, port: int, *, exact: bool) -> dict[str, str]:

@@ -4,9 +4,11 @@ bool, int, float, str, bytes, None, list and dict represent themselves, so that 
 `bool` and `Uint` are subclasses of `int`, so code that must distinguish them compares `type(value)`.
 
 A value's "kind" is the name of its CEL type, such as "int" or "map". A `run` is one evaluation of an
-expression. Kubernetes limits its CEL cost, but some slow operations add almost nothing to that cost, such as
-comparing two large objects. So Orchestra also counts "work", of which one unit is about one value visited.
-`run.charge_work` adds to that count, and raises an exception when it exceeds its limit (see `budget.py`).
+expression.
+
+Kubernetes limits the cost of an evaluation, but its cost model underrates some slow operations, such as
+comparing two large objects. So Orchestra has a second limit, on "work": one unit is about one value visited.
+`run.charge_work` adds to the work done, and raises an exception above that limit (see `budget.py`).
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -40,7 +42,7 @@ class Timestamp:
     """A point in time, in nanoseconds since 1970."""
 
     ns: int
-    # The zone in which it was written, in minutes east of UTC. Only `string()` shows it.
+    # The time zone, in minutes east of UTC. It matters only when the timestamp is converted to a string.
     offset: int = field(default=0, compare=False)
 
 
@@ -62,7 +64,7 @@ NONE: Final = Optional(ABSENT)
 
 
 class Opaque:
-    """The base of library values, such as a URL, which only that library's functions can inspect."""
+    """The base of the types that Kubernetes' CEL libraries add, such as URL. They have no visible fields."""
 
     __slots__ = ()
     type_name: ClassVar[str]
@@ -101,9 +103,8 @@ class ListView(Sequence[Any]):
 class Lazy(MapView):
     """An object whose fields are computed at first use, once: the `variables` of an admission policy.
 
-    Each of the `functions` computes one field, and may return the result of another CEL expression. If it
-    raises EvalError, each use of the field fails with that error. Any other exception ends the evaluation and
-    reaches its caller.
+    `functions` maps each variable's name to a function that evaluates its expression. An EvalError from that
+    function is cached, and raised at each use of the variable. Other exceptions propagate and are not cached.
     """
 
     __slots__ = ("_computed", "_functions")
@@ -190,8 +191,8 @@ def lookup(mapping: Mapping[Any, Any], key: Any) -> Any:
     if kind_of(key) in ("list", "map"):
         return ABSENT
     value = mapping.get(key, ABSENT)
-    # In Python `True == 1`, but in CEL they are different keys. The map's first key shows whether its keys
-    # are booleans.
+    # In Python `True == 1`, but in CEL they are different keys. So reject a match between a boolean and a
+    # number. This assumes that either all of the map's keys are booleans or none is, and checks the first.
     if value is not ABSENT and isinstance(next(iter(mapping)), bool) != isinstance(key, bool):
         return ABSENT
     return value
@@ -249,8 +250,8 @@ def equal_maps(run: EvalRun, left: Mapping[Any, Any], right: Mapping[Any, Any]) 
         run.charge_work(2)
         left_value = left.get(key, ABSENT)
         right_value = lookup(right, key)
-        # Iterating over the MapView of a JSON object also yields its null fields, but `get` treats them as
-        # missing.
+        # Even `left_value` can be ABSENT: the MapView of a JSON object lists a key whose value is null, but
+        # its `get` treats that key as missing.
         if left_value is ABSENT or right_value is ABSENT:
             if left_value is not right_value:
                 return False

@@ -17,11 +17,13 @@ if TYPE_CHECKING:
     from orchestra.pb import custom
 
 
-def split(form: CustomVersion, selector: FieldSelector | None) -> tuple[FieldSelector | None, FieldSelector]:
+def split(
+    version: CustomVersion, selector: FieldSelector | None
+) -> tuple[FieldSelector | None, FieldSelector]:
     """Splits a selector into its requirements on the metadata and on the content.
 
-    `form` is the requested version of the CustomResourceDefinition, and `form.selectable` has the paths of
-    its `selectableFields`.
+    `version` is the requested version of the CustomResourceDefinition, and `version.selectable` has the paths
+    of its `selectableFields`.
 
     Raises: BadRequest for a field that is not selectable.
     """
@@ -34,7 +36,7 @@ def split(form: CustomVersion, selector: FieldSelector | None) -> tuple[FieldSel
         requirement for requirement in selector.requirements if not requirement.path.startswith("metadata.")
     ]
     for requirement in on_content:
-        if requirement.path not in form.selectable:
+        if requirement.path not in version.selectable:
             raise BadRequest(f"field label not supported: {requirement.path[:200]}")
     return FieldSelector(on_metadata), FieldSelector(tuple(on_content))
 
@@ -43,7 +45,7 @@ def matches_content(obj: "custom.CustomObject", selector: FieldSelector) -> bool
     """Whether the content of an object, already in the requested version, meets all requirements."""
     content = content_of(obj)
     # `equalities` has the `=` requirements, and `excluded` has, by path, the values that `!=` rules out.
-    # A field is compared as the text that a table column would show for it, which is "" if it is missing.
+    # `format_cell_value` turns a field's JSON value into text for the comparison. A missing field becomes "".
     equalities, excluded = selector.grouped
     if any(
         format_cell_value(_value_at(content, requirement.path)) != requirement.value

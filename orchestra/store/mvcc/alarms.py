@@ -1,9 +1,8 @@
 """etcd's alarms, NOSPACE and CORRUPT, as part of the replicated key-value state machine.
 
-An alarm names a member of the Raft group and its problem. While any alarm is raised, the whole cluster
-refuses some or all writes. A Command is a write request that the state machine applies from the Raft log.
-
-Source: etcd's alarm store and its "capped" and "corrupt" appliers.
+An alarm (an `AlarmMember`) is the id of a Raft member together with its problem. While any alarm is raised,
+the whole cluster refuses some or all writes, by the same rules as etcd. A Command is a write request that the
+state machine applies from the Raft log.
 """
 
 from collections.abc import Sequence
@@ -14,7 +13,7 @@ from orchestra.store.mvcc.errors import Corrupt, SpaceExceeded
 from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
 
 
-# `record` makes a hashable dataclass with slots, which the type checker treats as frozen.
+# `record` is a variant of `dataclass`, for objects that are not changed after they are created.
 @record
 class AlarmResult:
     """The alarms that a command has raised or cleared."""
@@ -55,8 +54,8 @@ class Alarms:
     def check(self, command: Command) -> None:
         """Raises SpaceExceeded or Corrupt if a raised alarm forbids the command.
 
-        The expiry of leases, a separate command from LeaseRevoke, is never forbidden: the store starts it by
-        itself, and it frees space.
+        The command LeaseExpire, with which the store itself removes expired etcd leases, is never forbidden,
+        because it frees space.
         """
         types = {raised.alarm for raised in self._raised}
         if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):

@@ -25,7 +25,10 @@ class TooManyPending(RaftRefused):
 
 
 class ChangePending(RaftRefused):
-    """Another membership change is in progress, or the leader has not yet committed an entry of its term."""
+    """An earlier membership change is in progress, or may be.
+
+    A new leader cannot rule that out until it has committed an entry of its own term.
+    """
 
 
 class NotCaughtUp(RaftRefused):

@@ -7,9 +7,9 @@ standard input, prints the reason if it fails, and exits with a `JoinExitCode` (
 Joining runs in a separate process for two reasons:
 
 - The agent does not have to load the `cryptography` library, which takes megabytes.
-- On a master's own machine, this process needs no credentials if it runs as root or as the master's Unix
-  user. The agent always needs them. It relays connections, as for `kubectl port-forward`, so trusting its
-  connections would let the relayed clients in too.
+- A master requires no credentials from a local process that runs as root or as the master's Unix user, so a
+  node on a master's machine can join without any. The agent gives up that privilege for itself, because it
+  opens connections for other users, as for `kubectl port-forward`, who could then reach the master with it.
 
 This module only enables the start-up optimizations, before it imports the real code in `join_request.py`.
 """
@@ -21,8 +21,8 @@ from orchestra.base.startup.garbage_collection import pause_collections, skip_la
 from orchestra.base.startup.lazy_protobuf import defer_python_messages
 
 if __name__ == "__main__":
-    # Start-up optimizations: no garbage collection during the imports or at exit, a shorter search for the
-    # cached bytecode of Orchestra's modules, and no import of protobuf's pure Python implementation.
+    # Start-up optimizations: no garbage collection during the imports or at exit, faster imports of
+    # Orchestra's modules, and no import of protobuf's pure Python implementation.
     pause_collections()
     use_fast_imports()
     skip_last_collections()

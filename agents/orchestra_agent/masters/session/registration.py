@@ -20,7 +20,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 
 # Heartbeats per lease duration, while the agent needs a lease.
 _HEARTBEATS_PER_LEASE = 6
-# A refused agent registers again after ten seconds at most, so a refusal older than this is out of date.
+# A refused agent retries within ten seconds, so a refusal that was not repeated for this long is obsolete.
 _CONTESTED_NS = 60_000 * NS_PER_MS
 
 
@@ -38,16 +38,15 @@ class Registration:
         self.master = ""
         # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
-        # Whether that master implements the RPC `Attend`. If the agent dies, a helper process on the node
-        # calls it, so that the master waits for a new agent instead of replacing the pods.
+        # Whether that master implements the RPC `Attend`, which tells it that the agent has died but the
+        # node's pods still run. The caller is the spawner, the parent process of the containers.
         self.supports_attend = False
-        # How many sessions masters have accepted. This reveals a new session even if `master` stays the same,
-        # as it does when a follower relays the session and the leader changes.
+        # How many sessions masters have accepted. It shows a reconnection even if `master` stays the same.
         self.sessions = 0
         # Whether the agent was refused because another agent, possibly dead, is registered under its name.
         self.taken = False
-        # Whether the master has also heard from that other agent since this one first asked for the name. Two
-        # machines then use one name, and this agent stops its own pods, except for static pods.
+        # Whether that other agent is certainly alive: it has sent the master a message since this agent first
+        # tried to register. Two machines then use one name, and this agent stops its non-static pods.
         self.displaced = False
         # The duration of a lease.
         self.lease_ns = 0

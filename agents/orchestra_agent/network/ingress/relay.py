@@ -1,13 +1,13 @@
 """Configures the relay: a second HAProxy that forwards connections to the ingress proxy on a rootless node.
 
-The ingress proxy is the HAProxy that serves Ingresses and Gateways on this node, and a "front" is one of the
-ports that it serves. A `DesiredConfig` has everything that it should serve, including a listener (the
-addresses to bind) for each front.
+The ingress proxy is the HAProxy that serves Ingresses and Gateways on this node. A "front" describes one port
+that it serves, and has a name such as "nodes/443". A `DesiredConfig` is everything that the proxy should
+serve. Its `listeners` map the name of each front to that front and the addresses to bind for it.
 
-If the node agent is not root, its pods are in a separate network namespace, the pod network. Without root,
-one HAProxy cannot both listen in the machine's namespace and connect to pods in the other. So the proxy runs
-in the pod network, and the relay listens on the machine's ports. They are connected by one Unix socket for
-each front, on which the PROXY protocol carries the client's address. `manager.py` runs both.
+If the node agent is not root, it runs the pods inside a separate network namespace. Without root, one HAProxy
+cannot both listen in the machine's namespace and connect to pods in the other. So the proxy runs in that
+other namespace, and the relay listens on the machine's ports. They are connected by one Unix socket for each
+front, on which the PROXY protocol carries the client's address. `manager.py` runs both.
 """
 
 import hashlib
@@ -42,8 +42,7 @@ class RelayController:
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._current = folder / "current"
         self._program = program
-        # The client of HAProxy's runtime API. Its `stamp` returns None if no HAProxy runs.
-        self._sockets = RuntimeApiClient(folder, version)
+        self._runtime_api = RuntimeApiClient(folder, version)
 
     def command(self) -> list[str]:
         """Returns the command line."""
@@ -63,14 +62,16 @@ class RelayController:
         for name, content in ((CONFIGURATION, text), ("routes.map", f"{STAMP_KEY} {stamp}\n")):
             (self._current / "unfinished").write_text(content)
             os.replace(self._current / "unfinished", self._current / name)
-        if await self._sockets.stamp() not in (None, stamp):
-            await self._sockets.reload()
+        # This is None if the relay is not running.
+        loaded_stamp = await self._runtime_api.stamp()
+        if loaded_stamp not in (None, stamp):
+            await self._runtime_api.reload()
         return {}
 
     async def serves(self) -> bool:
-        """Returns whether a HAProxy runs from the folder. Raises: OSError."""
+        """Returns whether the relay is running and answers on its runtime API. Raises: OSError."""
         try:
-            return await self._sockets.stamp() is not None
+            return await self._runtime_api.stamp() is not None
         except ProxyError:
             return False
 
@@ -92,7 +93,7 @@ def config_behind_relay(desired: DesiredConfig) -> DesiredConfig:
 
 
 def _socket(front: str) -> Address:
-    """Returns the address of a front's Unix socket. The port 0 is a filler: an `Address` needs a port."""
+    """Returns a front's Unix socket as an `Address`, a (host, port) pair. The port 0 has no meaning."""
     # `front_id` derives a short identifier from the front's name.
     return f"unix@{RELAY_SOCKETS_PATH}/{front_id(front)}", 0
 

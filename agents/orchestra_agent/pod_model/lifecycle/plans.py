@@ -100,7 +100,7 @@ class PodPlan:
     grace_ns: int = 30 * NS_PER_SECOND
     # activeDeadlineSeconds, or 0 for no deadline.
     deadline_ns: int = 0
-    # See BackoffPlan.
+    # The crash-loop back-off: copies of the three fields of BackoffPlan.
     backoff_initial_ns: int = 10 * NS_PER_SECOND
     backoff_max_ns: int = 300 * NS_PER_SECOND
     backoff_reset_ns: int = 600 * NS_PER_SECOND
@@ -116,9 +116,11 @@ class BackoffPlan:
     reset_ns: int = 600 * NS_PER_SECOND
 
 
-# Settings for the static pod of the node's ingress proxy (HAProxy), which has to recover within moments. The
-# node agent itself probes it once a second, and kills it without a grace period if it hangs.
-_PROXY_BACKOFF = BackoffPlan(NS_PER_SECOND // 10, 5 * NS_PER_SECOND, 10 * NS_PER_SECOND)
+# Orchestra serves Ingresses with a built-in HAProxy, which runs as a static pod and has to recover quickly.
+# These settings replace that pod's back-off and probes. It is probed once a second.
+_PROXY_BACKOFF = BackoffPlan(
+    initial_ns=NS_PER_SECOND // 10, max_ns=5 * NS_PER_SECOND, reset_ns=10 * NS_PER_SECOND
+)
 _PROXY_PROBES = {
     ProbeType.READINESS: ProbePlan(success_threshold=1, failure_threshold=2),
     ProbeType.LIVENESS: ProbePlan(success_threshold=1, failure_threshold=5, grace_ns=0),

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 
 
 class AutoscalingLoader:
-    """Creates the reconciler on demand. It and its state survive if `run` crashes and is restarted."""
+    """Creates the reconciler on demand. If `run` is called again after a crash, it reuses that reconciler."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self._context = context
-        # The kinds that aggregated API servers (APIServices) serve. An autoscaler's target may be of one.
+        # The APIs of aggregated API servers (APIServices), whose objects an autoscaler may also scale.
         self._apis = apis
         self._is_used = asyncio.Event()
         self.reconciler: AutoscalersReconciler | None = None

@@ -38,8 +38,8 @@ class FlowControlReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
-        # This makes the writes and remembers their revisions by queue key, so that `wait_until_cached` can
-        # wait until the informers show them.
+        # All writes go through this, so that `wait_until_cached` can wait until the informers have seen them.
+        # The first argument of its methods is the queue key that is being reconciled.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
         self.informers = (
@@ -67,7 +67,7 @@ class FlowControlReconciler:
         self, cache: Informer[Any], defaults: Mapping[str, ObjectWithSpec], name: str
     ) -> None:
         """Makes the next write, if any, that the level or the schema with this name needs."""
-        stored = cache.get("", name)
+        stored = cache.get(namespace="", name=name)
         default = defaults.get(name)
         # These errors mean that the cache is stale. When the missing change arrives, it queues the key again.
         with contextlib.suppress(AlreadyExists, Conflict, NotFound, PreconditionFailed):
@@ -77,8 +77,8 @@ class FlowControlReconciler:
                 return
             # This is None if the stored object needs no correction.
             corrected = None if default is None else corrected_default(stored, default)
-            # Delete a default of another Orchestra version that this version does not have. It is recognized
-            # by the annotation `apf.kubernetes.io/autoupdate-spec: "true"`.
+            # Delete an object that was a default in another Orchestra version but is none in this version.
+            # Defaults carry the annotation `apf.kubernetes.io/autoupdate-spec: "true"`.
             if default is None and is_outdated_default(stored):
                 # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(_ALL, stored, unchanged=True)
@@ -86,7 +86,9 @@ class FlowControlReconciler:
                 await self._writes.update(_ALL, corrected)
             elif cache.kind is FLOW_SCHEMA:
                 levels, _ = self.informers
-                level = levels.get("", stored.spec.priorityLevelConfiguration.name)
-                wanted = with_dangling_condition(stored, level is not None, self._clock.wall_ns())
-                if wanted is not None:
-                    await self._writes.update(_ALL, wanted, "status")
+                level = levels.get(namespace="", name=stored.spec.priorityLevelConfiguration.name)
+                changed_schema = with_dangling_condition(
+                    stored, has_level=level is not None, now_ns=self._clock.wall_ns()
+                )
+                if changed_schema is not None:
+                    await self._writes.update(_ALL, changed_schema, subresource="status")

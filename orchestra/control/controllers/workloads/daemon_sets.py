@@ -4,9 +4,10 @@ For each DaemonSet it keeps a `DaemonRollout`, which caches a plan (what to crea
 The informer handlers mark the nodes on which something has changed, and a reconcile recomputes only their
 plans. So its cost does not grow with the size of the cluster.
 
-The "owner" is the DaemonSet object. `rollout.daemon` wraps the owner as of one `metadata.generation`, and a
-`revision` is the hash of a pod template. A pod is "active" if it is neither finished nor being deleted.
-`node_of` returns the node that a pod is bound to, or that its node affinity pins it to.
+The "owner" is the DaemonSet object, and a `revision` is the hash of its pod template. A rollout is replaced
+when the owner's spec changes. `rollout.daemon` holds the `owner` and `revision` that it was created for. A
+pod is "active" if it is neither finished nor being deleted. `node_of` returns the name of the node that a pod
+is bound to, or that its node affinity pins it to.
 """
 
 from orchestra.aio.time_slicing import iterate_time_sliced
@@ -66,7 +67,7 @@ class DaemonSetReconciler:
         )
         # Manages the ControllerRevisions.
         self._history = RevisionHistory(context, DAEMON_SET, self.queue, self._writes)
-        # Creates and deletes pods. It needs no back-off, because each rollout keeps one for each node.
+        # Creates and deletes pods. Its own back-off is disabled, because a rollout has a back-off per node.
         self._control = PodControl(
             context, self._dependents, self._writes, backoff=None, recorder=self._recorder
         )
@@ -94,8 +95,8 @@ class DaemonSetReconciler:
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         """Updates the index of pods by node, and marks the plan of the pod's node as stale."""
-        # Fast path while no DaemonSet has pods: an existing pod can join a DaemonSet only by a change of the
-        # pod's metadata. `changed_parts` is a bit mask of the parts that this update may have changed.
+        # Fast path: while no DaemonSet has pods, an update matters only if it may have given the pod an owner
+        # reference. `changed_parts` is a bit mask of the parts of the pod that this update may have changed.
         if old is not None and not self._pod_keys_by_node and not self._pods.changed_parts & METADATA:
             return
         after = _owner_and_node(new)
@@ -128,12 +129,12 @@ class DaemonSetReconciler:
     def _count_ended_pod(self, rollout: DaemonRollout, pod: core.Pod) -> None:
         """Counts a pod that failed or ended early towards its node's back-off, which delays the replacement.
 
-        A pod ends early if it finishes or is deleted soon after its creation, unless its node has stopped
-        being Ready in that time. A pod does not count if it was due for deletion anyway: its template is old,
-        or its node is not eligible.
+        A pod ends early if it finishes or is deleted within 10 seconds of its creation. The exception is a
+        pod whose node stopped being Ready after the pod was created, since the node is then the likely cause.
+        A pod also does not count if it was due for deletion: its template is old, or its node is ineligible.
         """
         daemon = rollout.daemon
-        node = self._nodes.get("", node_of(pod))
+        node = self._nodes.get(namespace="", name=node_of(pod))
         if node is None or not daemon.is_current(pod) or not daemon.may_start_on(node):
             return
         name = node.metadata.name
@@ -143,13 +144,14 @@ class DaemonSetReconciler:
         now_ns = self._clock.monotonic_ns()
         is_early = backoff.has_ended_early(pod, node, wall_ns)
         if pod.status.phase == "Failed":
-            # The replacement waits for the back-off delay minus `age_ns`. An early failure counts as age 0,
-            # because creationTimestamp has only whole seconds, which is too coarse for the shortest delays.
+            # The time that the pod has run counts towards the delay: after 20 s of a 32 s delay, 12 s remain.
+            # An early failure gets the full delay, because creationTimestamp has only whole seconds.
             age_ns = 0 if is_early else wall_ns - ns_of(pod.metadata.creationTimestamp)
-            must_wait = rollout.count_failure(name, age_ns, cause, now_ns)
+            is_replacement_delayed = rollout.count_failure(name, age_ns, cause, now_ns)
         else:
-            must_wait = is_early and rollout.count_early_end(name, cause, now_ns)
-        if must_wait:
+            # The pod has succeeded or was deleted.
+            is_replacement_delayed = is_early and rollout.count_early_end(name, cause, now_ns)
+        if is_replacement_delayed:
             self._recorder.record(daemon.owner, "Warning", backoff.REASON, backoff.message_of(cause))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -171,16 +173,15 @@ class DaemonSetReconciler:
         async for name in iterate_time_sliced(rollout.stale_nodes(self._clock.monotonic_ns())):
             keys = self._pod_keys_by_node.get(owner.metadata.uid, {}).get(name, ())
             pods = [pod for each in keys if (pod := self._pods.get(*each)) is not None]
-            rollout.plan(
-                name, self._nodes.get("", name), pods, self._clock.monotonic_ns(), self._clock.wall_ns()
-            )
+            node = self._nodes.get(namespace="", name=name)
+            rollout.plan(name, node, pods, self._clock.monotonic_ns(), self._clock.wall_ns())
         await self._apply_and_report(owner, rollout)
         # `rollout.revisions` has the template hashes that pods still use.
         await self._history.truncate(owner, history, rollout.revisions)
+        # The next time at which a plan changes without any event, as when a back-off ends; or None.
+        due_ns = rollout.next_change_ns()
         # The cooldown, a pause before the next reconcile, grows with the number of nodes.
-        return requeue_at(
-            rollout.next_change_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout))
-        )
+        return requeue_at(due_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout)))
 
     def _rollout_for(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
         """Returns the rollout for the DaemonSet's current spec. In a new rollout, all nodes are stale."""
@@ -210,6 +211,7 @@ class DaemonSetReconciler:
         error = (await self._control.apply(owner, actions)).error
         failure = None
         if error is not None and not is_namespace_terminating(error):
+            # Unlike Kubernetes, Orchestra reports this in the DaemonSet's status, as for a ReplicaSet.
             failure = ReplicaFailure("FailedCreate" if actions.create else "FailedDelete", str(error))
         status = rollout.status(owner.status, failure, self._clock.wall_ns())
         if status != owner.status:

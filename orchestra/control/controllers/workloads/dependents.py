@@ -45,8 +45,8 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         kind: the kind of the workloads.
         dependent_kind: the kind of the objects that they control.
         queue: the controller's work queue.
-        writes: makes the controller's writes, and remembers them under the owner's key, so that its next
-            reconcile can wait until the informers show them.
+        writes: performs and tracks the controller's writes. Each write is given the owner's key, so that the
+            owner's next reconcile can wait until the informers have seen it.
         is_relevant_change: whether a change of a dependent, from old to new, needs a reconcile of its owner.
         may_adopt: whether a workload needs a reconcile when an orphan that it selects appears. A finished
             Job, for example, does not.
@@ -72,7 +72,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         self._queue = queue
         self._writes = writes
         self._is_relevant_change = is_relevant_change
-        # With `of_metadata`, the index function is skipped for updates that leave the metadata unchanged.
+        # `of_metadata` says that the index function reads only metadata, so other updates need no reindexing.
         self.cache.add_index(_ORPHANS, _orphan_namespace, of_metadata=True)
         self.owners.add_index(
             _ADOPTING, lambda owner: (owner.metadata.namespace,) if may_adopt(owner) else ()
@@ -114,8 +114,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
 
     def _dependent_changed(self, old: ObjectT_co | None, new: ObjectT_co | None) -> None:
         """Queues the old and the new owner. For an orphan, it queues every workload that could adopt it."""
-        # An informer is false while it has no objects.
-        if not self.owners:
+        if len(self.owners) == 0:
             return
         keys = []
         orphan = None
@@ -124,6 +123,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
                 continue
             metadata = obj.metadata
             if (controller := controller_of(metadata)) is None:
+                # Only an object that is an orphan after the change can be adopted.
                 orphan = new if obj is new else None
             elif controller.kind == self.owners.kind.kind:
                 keys.append((metadata.namespace, controller.name))

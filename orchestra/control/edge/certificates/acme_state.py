@@ -4,9 +4,9 @@ That controller obtains TLS certificates from an ACME server such as Let's Encry
 one master (control plane server) that currently runs the controllers.
 
 The state is a set of `StateRecord`s: the usage of the ACME rate limits, the back-offs after failures, the
-unfinished orders, and which namespace owns each host name. `acme_orders.py` and `issuer.py` each have a
-`RecordStore`. The records are plain keys in the cluster's key-value store and not API objects, so deleting
-objects does not reset a rate limit.
+unfinished orders, and for each host name the one namespace that may get certificates for it. The records are
+plain keys in the cluster's key-value store and not API objects, so deleting objects does not reset a rate
+limit. `acme_orders.py` and `issuer.py` each have a `RecordStore`.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from orchestra.store.objects import ObjectStore
 log = get_logger("certificates")
 
 _PREFIX: Final = "/orchestra/certificates/"
-# The keys of one read or write. etcd takes 128 operations in a transaction.
+# The most keys in one read or one transaction. etcd allows 128 operations in a transaction.
 _BATCH: Final = 100
 # The masters' clocks may differ by this much. A record from further in the future means that the clock was
 # set back.
@@ -51,8 +51,7 @@ class RecordStore(Mapping[str, StateRecord]):
     """
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:
-        # The key-value store below `objects`. It is guarded: its writes fail once this master no longer
-        # leads.
+        # The cluster's key-value store, wrapped so that writes fail once this master is no longer the leader.
         self._store = objects.guarded_store
         self._clock = objects.clock
         self._prefix = f"{_PREFIX}{scope}/".encode()
@@ -70,8 +69,8 @@ class RecordStore(Mapping[str, StateRecord]):
         now = self.now()
         # `since` is the Unix time at which the record was written.
         if record.since > now + _SLACK_SECONDS:
-            # Move all of the record's times back, so that it dates from now. Its back-off would otherwise
-            # last until the clock has caught up.
+            # Shift the record's timestamps as if it had been written just now. A back-off in it would
+            # otherwise be longer by as much as the clock was set back.
             record = self._records[key] = record.shifted(now - record.since)
         return record
 
@@ -96,8 +95,8 @@ class RecordStore(Mapping[str, StateRecord]):
     async def write(self, changes: RecordChanges) -> None:
         """Applies the changes in memory before its first `await`, and returns once they are stored.
 
-        `changes` maps each key to its new record, or to None to delete it. This also deletes records whose
-        expiry time, the field `keep`, has passed. Raises: Unavailable, DeadlineExceeded.
+        `changes` maps each key to its new record, or to None to delete it. This also deletes expired records:
+        `record.keep` is the Unix time until which a record is needed. Raises: Unavailable, DeadlineExceeded.
         """
         if not changes:
             return
@@ -112,8 +111,8 @@ class RecordStore(Mapping[str, StateRecord]):
         async with self._writing:
             while keys := list(self._unwritten)[:_BATCH]:
                 written = {key: self._records.get(key) for key in keys}
-                # The first argument is the transaction's comparisons, of which there are none.
-                await self._store.commit((), [self._operation(*each) for each in written.items()])
+                operations = [self._operation(*each) for each in written.items()]
+                await self._store.commit(compare=(), ops=operations)
                 for key, record in written.items():
                     # A record that has changed again during the commit has to be written once more.
                     if self._records.get(key) is record:

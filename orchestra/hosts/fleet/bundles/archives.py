@@ -18,13 +18,13 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 
-# The local cache keeps this many archives of each kind: Orchestra's code, its libraries, and Python
-# interpreters. That is more than the number of platforms among one cluster's hosts, so no archive is evicted
-# while it is needed.
+# Finished archives are cached on this computer: at most this many each of Orchestra's code, of its libraries,
+# and of Python interpreters. That is more than the number of platforms among one cluster's hosts, so no
+# archive is evicted while it is needed.
 CACHED_ARCHIVES_MAX: Final = 16
-# The modification time of every packed file, in Unix seconds. Each .pyc file records it too, because Python
-# ignores one that does not match its source's time. It is 1 so that it is not in the future even on a
-# Raspberry Pi whose clock was reset to 1970.
+# The modification time of every packed file, in Unix seconds. It is also written into each .pyc header, since
+# Python ignores a .pyc file whose header has another time than the source file. The value is 1 so that no
+# file is dated in the future, even on a host whose clock was reset to 1970.
 _MTIME: Final = 1
 
 
@@ -82,9 +82,11 @@ def _bytecode(file: PackedFile) -> bytes:
     """
     try:
         if file.local_copy and file.local_copy.is_file() and file.local_copy.read_bytes() == file.content:
+            # The loader needs a module name, but any name will do.
             code = SourceFileLoader("packed", str(file.local_copy)).get_code("packed")
         else:
             code = compile(file.content, file.name, "exec", dont_inherit=True)
     except (SyntaxError, ValueError):
         return b""
-    return MAGIC_NUMBER + struct.pack("<III", 0, _MTIME, len(file.content)) + marshal.dumps(code)
+    flags = 0
+    return MAGIC_NUMBER + struct.pack("<III", flags, _MTIME, len(file.content)) + marshal.dumps(code)

@@ -1,8 +1,8 @@
 """Encodes and decodes the continue tokens of paginated lists, for `lister.py`.
 
 A token is base64-encoded JSON with the key and the store's revision (the list's resourceVersion) at which the
-next page begins. A token expires when that revision is compacted. As in Kubernetes, the tokens of the REST
-API also expire by age.
+next page begins. A token expires when that revision is compacted. A token from Kubernetes' REST API also
+expires after TOKEN_SECONDS, whereas one from Orchestra's own gRPC API has no age limit.
 """
 
 import base64
@@ -14,7 +14,7 @@ from typing import Final
 from orchestra.base.errors import BadRequest, Expired
 from orchestra.base.records import dataclass
 
-# How long after a list's first page an expiring token is valid. Kubernetes compacts its history this often.
+# The age limit, counted from the list's first page. It imitates Kubernetes, which compacts every 5 minutes.
 TOKEN_SECONDS: Final = 300
 # In place of a revision, this means that the list continues at the newest revision.
 NEWEST: Final = -1

@@ -5,7 +5,7 @@ that the selector requires cannot match. And `BulkFilter` evaluates the selector
 object cut down to the fields that the selector reads.
 
 The store works like etcd. A `KeyValue` is one of its entries, whose `value` is an encoded object. A `Compare`
-is a precondition of a transaction.
+is a precondition of a transaction. `kind.message` is the protobuf class of a kind.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -28,7 +28,7 @@ from orchestra.store.objects.encoding import ObjectDecoder
 
 # Fewer objects than this are decoded completely, without making excerpts.
 EXCERPTS_MIN_OBJECTS: Final = 16
-# Of a larger object, only the metadata is decoded if the selectors need no more.
+# If an object is larger than this and the selectors read only metadata, only its metadata is decoded.
 _LARGE_BYTES: Final = 256 << 10
 # A list is filtered in steps of at most this many keys and bytes, and may yield to the event loop between
 # them. An object of more than _STEP_BYTES is a step by itself.
@@ -46,8 +46,8 @@ class Filter(Generic[ObjectT_co]):
     namespace: str = ""
     labels: Selector | None = None
     fields: FieldSelector | None = None
-    # Takes the objects that `labels` and `fields` match, and returns those that also match a selector on a
-    # custom resource's selectableFields. This module never calls it; `lister.py` does.
+    # A second filter for custom resources, which `lister.py` runs on the objects that this Filter selects. It
+    # applies the part of the field selector that is about the CRD's selectableFields.
     refine: Callable[[Sequence[KeyValue]], Awaitable[Sequence[KeyValue]]] | None = None
     # Whether the key range alone selects the objects: no selector needs them decoded.
     everything: bool = field(init=False, compare=False)
@@ -124,8 +124,8 @@ class Filter(Generic[ObjectT_co]):
 
     @property
     def _reads_only_metadata(self) -> bool:
-        # `stored_fields` returns the paths that the selector reads in the kind's protobuf class, such as
-        # ("metadata", "name"). It returns None if the selector needs a value that is not in the stored bytes.
+        # These are the protobuf fields that the selector reads, such as ("metadata", "name"), or None if it
+        # selects on a value that cannot be read directly from a stored field.
         paths = [] if self.fields is None else self.fields.stored_fields(self.kind.message)
         return paths is not None and all(path[0] == "metadata" for path in paths)
 
@@ -168,7 +168,7 @@ class BulkFilter:
     def _make_excerpt(self) -> Callable[[bytes], bytes] | None:
         """The function that cuts an encoded object down to its excerpt.
 
-        It is None if the field selector reads a value that is computed, or is not in the stored bytes.
+        It is None if the field selector uses a value that cannot be read directly from a stored field.
         """
         object_filter = self._filter
         paths = (
@@ -183,11 +183,11 @@ class BulkFilter:
         return excerpter(cast("Any", object_filter.kind.message), frozenset(paths))
 
     async def all_selected(self, kvs: Sequence[KeyValue], limit: int = 0) -> list[KeyValue]:
-        """Like `selected`, but yields to the event loop. A `limit` stops it at that many matches or more."""
+        """Like `selected`, but in steps. With a `limit`, it ends after the step that reaches the limit."""
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
-                # All long API responses share a time budget per event loop iteration. Yield if it is spent.
+                # Let other tasks run, if building API responses has taken too long in this loop iteration.
                 await yield_if_due(for_response=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):

@@ -2,15 +2,15 @@
 
 `Member` creates and runs it. The "core" (`RaftCore`) is that algorithm, and `core.node` is this member's ID.
 The driver gives messages, ticks and proposals to the core, and gets back a `Ready`: a batch of entries to
-persist, messages to send, and committed entries to apply to the "machine", the key-value state machine. Its
-messages in `send_now` may leave before the write to disk, and those in `send_after_sync` only after it.
+persist, messages to send, and committed entries to apply to the "machine", the key-value state machine. The
+messages in `ready.send_now` may leave before the write to disk, those in `ready.send_after_sync` only after.
 
 A Ready may also have `chunks` of a snapshot from the leader, and `install` is that snapshot's mark once it is
 complete. A "mark" is a snapshot's metadata: its last index and term, and the members at that index.
 
 While a write to disk takes long, a second "interim" task does all the work that needs no disk: heartbeats,
-reads, replication, and applying what the other members have committed. So a slow disk delays only the writes
-whose majority depends on it.
+reads, replication, and applying entries that a majority has stored already. So this member's slow disk delays
+a write only if the other members cannot form a majority without it.
 """
 
 import asyncio
@@ -185,7 +185,7 @@ class RaftDriver:
         )
         self._forwarder = ProposalForwarder(core, self._proposals, links.send, lambda: applier.applied_term)
         self._snapshot_receiver = SnapshotReceiver(directory, log_io)
-        # The transferrer measures the latency to the other members, and starts leadership transfers.
+        # Hands the leadership to another member if this one's disk stalls, or the other has far less latency.
         self.leader_transferrer = LeaderTransferrer(core, links, self.writer)
         self._trimmer = LogTrimmer(applier.machine.applied_index, settings)
         self._ticker = Ticker(settings.tick_ms / 1000, self._wakeup.wake)
@@ -197,14 +197,14 @@ class RaftDriver:
             Propose: self._forwarder.handle_propose,
             ProposeRefused: lambda refused: self._proposals.resend_soon(refused.sequences, self._loop.time()),
             LeaderRequest: events.on_leader_request,
-            # The peer's event loop is too overloaded to send heartbeats, so a separate thread there reports
-            # that the peer is alive. Its silence then causes no election.
+            # A peer sends Busy when it is alive but too overloaded to send heartbeats. It postpones
+            # elections.
             Busy: lambda busy: core.report_busy(busy.frm, busy.term),
             LeaderResponse: lambda message: requests.leader.handle_response(message.answer),
         }
         self._stopping = False
-        # Whether this member has applied a configuration that includes it. Only after that does one without
-        # it mean a removal: a new member first applies the configurations from before it was added.
+        # Whether this member has applied a configuration (a list of members) that includes it. Until then, a
+        # configuration that lacks it is not a removal, but dates from before it was added.
         # `directory.mark` is the mark of the newest snapshot on disk, and has the index 0 if there is none.
         self._has_joined = directory.mark.index > 0 and core.node in directory.mark.configuration.all_members
 
@@ -220,7 +220,7 @@ class RaftDriver:
                 if not (ready.entries or ready.hard_state or ready.chunks):
                     await self._finish(ready)
                 elif await self._persist(ready):
-                    # `current_ready` is `ready` without the work that the interim task has done meanwhile.
+                    # The interim task may have done part of `ready`. `current_ready` is the rest of it.
                     await self._finish(core.current_ready)
                     self._events.on_log_persisted()
                 if self._stopping:
@@ -228,8 +228,9 @@ class RaftDriver:
                 self._process_input()
             else:
                 if not has_replayed_log:
-                    # The replay of the log at startup has just finished. A sole voter starts its election
-                    # only now, because writing its vote to a full disk would block the replay, and so reads.
+                    # The log has just been replayed after startup. A sole voter elects itself only now. That
+                    # writes to disk, so on a full disk it would have blocked the replay, which reads wait
+                    # for.
                     has_replayed_log = True
                     if core.configuration.all_voters == {core.node}:
                         core.campaign()
@@ -269,9 +270,9 @@ class RaftDriver:
         self._wakeup.wake()
 
     def _handle_link_lost(self, peer: int) -> None:
-        # If the peer is the leader, the first call schedules an early election. If this member is the leader,
-        # the second call tells it that its messages to the peer may have been lost.
+        # If the peer is the leader, start an election soon instead of waiting for the election timeout.
         self.core.report_disconnected(peer)
+        # If this member is the leader, assume that its recent messages to the peer were lost.
         self.core.report_unreachable(peer)
 
     def on_link_restored(self, peer: int) -> None:
@@ -282,7 +283,7 @@ class RaftDriver:
     def _handle_link_restored(self, peer: int) -> None:
         self.core.report_reachable(peer)
         if peer == self.core.leader:
-            self._forwarder.resend(self._loop.time())
+            self._forwarder.resend(older_than=self._loop.time())
             # Setting the leader, even the same one, resends the requests that wait for its answer.
             self._requests.leader.set_leader(peer)
 
@@ -323,8 +324,8 @@ class RaftDriver:
         core = self.core
         self._links.set_configuration(core.configuration)
         self._events.on_state_changed()
-        # The only member of a cluster needs neither heartbeats nor elections. But it needs ticks until the
-        # connections to removed members, which stay open for a while, have expired.
+        # The only member of a cluster needs no ticks for heartbeats or elections. But the connection to a
+        # removed member stays open for a while, and it is `_links.tick()` that finally closes it.
         is_alone = core.role is RaftRole.LEADER and not (core.has_followers or self._links.has_removed_peers)
         self._ticker.set_enabled(not is_alone)
         if self._proposals.unsent_count:
@@ -338,7 +339,7 @@ class RaftDriver:
         self.core.tick()
         self._links.tick()
         self._reads.resend_if_due(self.core)
-        self._forwarder.resend(self._loop.time() - self._resend_seconds)
+        self._forwarder.resend(older_than=self._loop.time() - self._resend_seconds)
         self.leader_transferrer.tick(self._ticker.late_seconds)
         self._events.on_tick()
 
@@ -375,8 +376,8 @@ class RaftDriver:
                 await interim
 
     def _begin_interim(self) -> None:
-        # A cluster of one member gets no interim task. That member commits entries before they are durable,
-        # so the task would apply them too early.
+        # This is false in a cluster of one member. There a Ready lists the same entries both to persist and
+        # to apply, so the interim task would apply them before they are on disk.
         if self.core.allows_interim_ready:
             self._interim_task = self._loop.create_task(self._run_interim())
             self._watch(self._interim_task)
@@ -394,7 +395,7 @@ class RaftDriver:
     async def _finish(self, ready: Ready) -> None:
         """Does the part of a Ready that follows its write to disk."""
         self._links.send(ready.send_after_sync)
-        # The batcher sizes its next batch by how many callers have been waiting for a write at the same time.
+        # The more writes are pending at once, the more proposals the batcher collects for one write to disk.
         self._requests.batcher.record_callers(len(self._proposals))
         await self._apply(ready)
         self.core.advance(ready)
@@ -469,11 +470,11 @@ class RaftDriver:
         return min((each.match for each in core.progress()), default=core.applied)
 
     def _catch_up_state(self) -> tuple[int, int]:
-        """Returns the index of the last entry that all healthy followers have, and the snapshot's bytes.
+        """Returns the index of the last entry that all healthy followers have, and the snapshot's size.
 
         A follower is healthy if the leader has recently heard from it, and its disk accepts writes. The
-        trimmer keeps the entries that such a follower lacks, unless sending a snapshot would take fewer bytes
-        or they exceed a fixed limit.
+        trimmer keeps the entries that such a follower lacks, but no more bytes of them than the newest
+        snapshot on disk has: beyond that, it is cheaper to send a snapshot.
         """
         matches = [each.match for each in self.core.progress() if each.is_healthy]
         return min(matches, default=self.core.applied), self._directory.snapshot_bytes

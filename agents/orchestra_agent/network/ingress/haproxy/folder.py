@@ -29,7 +29,7 @@ _PREFIX: Final = "state-"
 
 
 def write_private(path: Path, content: bytes, *, durably: bool = False) -> None:
-    """Writes a file that only its owner and its group, which may be HAProxy's, can read. Raises: OSError."""
+    """Writes a file with mode 0640, so that HAProxy can read it through the group. Raises: OSError."""
     with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o640)) as file:
         file.write(content)
         if durably:
@@ -40,8 +40,8 @@ def write_private(path: Path, content: bytes, *, durably: bool = False) -> None:
 class ConfigFolder:
     """The folder with HAProxy's configuration, certificates and sockets. All methods do blocking I/O.
 
-    `version` is HAProxy's version. A `Pem` is a certificate with its key. Its file name has the form
-    `../certificates/NAME.pem`, relative to a state's subfolder, so that all states share the file.
+    `version` is HAProxy's version. A `Pem` is a certificate with its key. Mappings named `pems` are keyed by
+    the path `../certificates/NAME.pem`, which is relative to a state's subfolder: all states share the file.
     """
 
     def __init__(self, path: Path, version: Version) -> None:
@@ -121,9 +121,9 @@ class ConfigFolder:
             if name.startswith(_PREFIX) and name not in (new.name, previous):
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
-        # Delete the sockets that HAProxy no longer uses. It needs its control sockets "admin" and "master",
-        # one for each frontend, and RELEASED, where it accepts requests that the agent has delayed while
-        # their Service was scaled to zero.
+        # Delete the sockets that HAProxy no longer uses. "admin" and "master" are its control sockets, and
+        # each frontend has a socket of the same name. RELEASED is the name of one more frontend, which is
+        # always kept: the agent forwards requests to it once their Service has scaled up from zero pods.
         self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:

@@ -1,7 +1,7 @@
 """The sockets of the node's DNS server, which runs in the node agent.
 
 The spawner (the parent process of all containers) outlives the agent. It keeps the sockets open, so that
-queries wait in them while the agent restarts, and gives each agent duplicates of their descriptors.
+queries wait in them while the agent restarts. After each start, the agent asks it for their descriptors.
 
 The sockets do not use port 53, so that another resolver on the machine can. The agent's nftables rules
 redirect the pods' queries to them.
@@ -18,7 +18,8 @@ from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 def bind(sockets: dict[str, list[int]], host: str) -> list[int]:
     """Returns new descriptors of a UDP socket and a listening TCP socket, on free ports of `host`.
 
-    `sockets` keeps the original descriptors by host for the next call. Those of any other host are closed.
+    `host` is the IP address to listen on. `sockets` caches the original descriptors under `host`, for the
+    next call. The server has only one address, so a new `host` closes the sockets of the previous one.
 
     Raises: OSError.
     """

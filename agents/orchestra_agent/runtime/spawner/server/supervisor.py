@@ -6,10 +6,12 @@ requests of the agent (the node daemon, like the kubelet). A process is a contai
 its streams to the agent. The output of any other command is collected from its `output_fd`.
 
 A command's `parent_container` is the id of its container, and is empty for a main process. A process's
-`group` is the name of its container's cgroup. Its `tag` is a number that identifies its container even
-without cgroups: `process_tags` stores it in RLIMIT_LOCKS, which Linux ignores and child processes inherit.
+`group` is the name of its container's cgroup. Its `tag` is a number that all processes of that container
+inherit, so that `process_tags` can find them on a node without cgroups.
+
 In a container's PID namespace, PID 1 is either the main process (`is_pid_1`) or a "pause process", which is
-there only to be PID 1. A `Capture` copies one of a container's output streams to its log.
+there only to be PID 1. `process.kill()` sends SIGKILL to the process, its process group and its pause
+process. A `Capture` copies one of a container's output streams to its log.
 """
 
 from __future__ import annotations
@@ -46,8 +48,9 @@ _RECHECK_MAX_S = 0.5
 _HANG_UP_MS = 2000
 # Programs that only wait, and so need no grace period. A script often ends with one.
 _IDLE_PROGRAMS = ("sleep", "tail")
-# A SIGTERM handler may restore the default action and send itself the signal again, as Node.js does. The
-# kernel drops that signal for PID 1, so the spawner kills the process instead, after at least this delay.
+# Some programs, such as Node.js, exit from their SIGTERM handler by restoring the default action and sending
+# themselves SIGTERM again. The kernel drops that second signal if the program is PID 1, so it would keep
+# running. The spawner kills it instead, at least this long after the dropped signal.
 _RAISED_AGAIN_S = 0.5
 
 
@@ -58,8 +61,8 @@ class ProcessSupervisor(StatePart):
     written.
     """
 
-    # At an upgrade, the spawner hands the attributes of each `StatePart` to its new version (see `state`).
-    # These are the attributes that are left out, and the stored names of renamed attributes.
+    # At an upgrade, the spawner serializes this object's attributes for its new version (see `state.py`).
+    # TRANSIENT lists those to skip. STATE_FIELDS maps a renamed attribute to the name that old versions use.
     TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
     STATE_FIELDS: ClassVar = {
         "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
@@ -76,8 +79,7 @@ class ProcessSupervisor(StatePart):
         self._poller = poller
         self._agent = agent
         self._forker = forker
-        # Called when the program of a container with its own PID namespace has started. The spawner then
-        # prepares a process and namespaces for the next container.
+        # Called when the program of a container with its own PID namespace has started.
         self._on_start = on_start
         # Called with the pod's uid when a container has ended.
         self._on_end = on_end
@@ -123,7 +125,7 @@ class ProcessSupervisor(StatePart):
     def guard_containers(self) -> None:
         """Starts the guard process if a running container's main process is PID 1.
 
-        The guard kills such containers if the spawner dies.
+        The guard is a helper process that kills such containers if the spawner dies.
         """
         if any(process.is_pid_1 and not process.ended for process in self.processes.values()):
             try:
@@ -157,7 +159,8 @@ class ProcessSupervisor(StatePart):
         process.status_fd = -1
         if process.terminal_socket >= 0:
             # The process has created its own terminal, and sent the descriptor through this socket.
-            process.capture(*stdio.receive_terminal(process.terminal_socket))
+            stdin_fd, output_fds = stdio.receive_terminal(process.terminal_socket)
+            process.capture(stdin_fd, output_fds)
             process.terminal_socket = -1
             self._watch(process)
         client_fds, process.client_fds = process.client_fds, []
@@ -184,8 +187,9 @@ class ProcessSupervisor(StatePart):
     def _read_log(self, capture: Capture) -> None:
         is_open = capture.read()
         if is_open or os.isatty(capture.fd):
-            # A terminal may be opened again: systemd closes /dev/console after each message.
-            self._poller.set_edge_triggered(capture.fd, not is_open)
+            # Keep watching a closed terminal, since it may be opened again: systemd closes /dev/console after
+            # each message. While it is closed, level-triggered epoll would report the hangup in a busy loop.
+            self._poller.set_edge_triggered(capture.fd, wanted=not is_open)
         else:
             self._poller.forget(capture.fd)
 
@@ -294,8 +298,7 @@ class ProcessSupervisor(StatePart):
             if process.status_fd >= 0:
                 self._read_status(process)
             if process.parent_container:
-                # A command that has timed out or lost its client ends only when its whole Unix session is
-                # gone.
+                # If the command has timed out or lost its client, wait for the rest of its Unix session too.
                 if not process.has_children_to_end():
                     self._finish_command(process)
                 continue
@@ -318,10 +321,10 @@ class ProcessSupervisor(StatePart):
     def _is_in_grace_period(self, process: SpawnedProcess) -> bool:
         """Whether a container's other processes may keep running after its main process has exited.
 
-        They may if the stop signal has killed the main process, and then get the rest of the grace period.
-        An example is a shell script that has started a server. Under containerd the shell is PID 1, which
-        SIGTERM does not kill, so the server keeps running. Here a pause process may be PID 1, so that SIGTERM
-        kills the shell, and the server must not lose its time because of that.
+        If the stop signal has killed the main process, they get the rest of the grace period. For example, a
+        shell script has started a server. With other container runtimes the shell is PID 1 and so survives
+        SIGTERM, and the server runs on. If a pause process is PID 1 instead, the shell dies at once. The
+        server should get the same time in both cases.
         """
         status = process.wait_status
         if process.killed or process.stop_signal in (0, signal.SIGKILL) or status is None:
@@ -336,8 +339,7 @@ class ProcessSupervisor(StatePart):
         commands = {
             command.pid for command in self.processes.values() if command.parent_container == process.id
         }
-        # If the main process has handled the stop signal, a `sleep` may be part of its shutdown, so it
-        # counts.
+        # Once the main process's signal handler has run, even a `sleep` counts: it may be a shutdown step.
         idle = () if process.has_handled_stop else _IDLE_PROGRAMS
         return any(
             pid != process.pid
@@ -394,7 +396,7 @@ class ProcessSupervisor(StatePart):
 
     def limit_memory(self, group: str, limit: int) -> None:
         """Limits a pod or a container to this many bytes, if no cgroup does. 0 removes the limit."""
-        # The limit of the node's own cgroup, whose name is "", is enforced by the agent's evictions instead.
+        # The `group` "" means the whole node. The agent enforces that limit, by evicting pods.
         if group and limit and "memory" in self._forker.cgroups.missing_controllers:
             self._memory_limits[group] = limit
             self._memory.measure_soon()
@@ -402,7 +404,7 @@ class ProcessSupervisor(StatePart):
             self._memory_limits.pop(group, None)
 
     def check_memory(self, group: str, limit: int) -> None:
-        """Refuses a new limit for which `limit_memory` would kill at once. Raises: OSError with EBUSY."""
+        """Raises OSError (EBUSY) if no cgroup enforces limits and `group` already uses more than `limit`."""
         if limit and "memory" in self._forker.cgroups.missing_controllers:
             in_group = memory_limits.processes_in(group, self._limited_containers(group))
             if memory_limits.used_by(in_group.values(), limit) > limit:
@@ -420,28 +422,29 @@ class ProcessSupervisor(StatePart):
         limited = [each for each in running if each.pod in groups or each.group in groups]
         if cgroups.version:  # It is 0 on a node without cgroups.
             return {each: cgroups.processes(each.group) for each in limited}
-        # RLIMIT_LOCKS holds only a shortened form of a tag, `mark_of(tag)`, so the pids are grouped by that.
-        tagged: dict[int, list[int]] = {}
-        for pid, mark in process_tags.tagged_processes():
-            tagged.setdefault(mark, []).append(pid)
-        return {each: tagged.get(process_tags.mark_of(each.tag), []) for each in limited}
+        # Scan all processes only once. The scan yields a hash of each tag, which `mark_of` computes too.
+        pids_by_tag_hash: dict[int, list[int]] = {}
+        for pid, tag_hash in process_tags.tagged_processes():
+            pids_by_tag_hash.setdefault(tag_hash, []).append(pid)
+        return {each: pids_by_tag_hash.get(process_tags.mark_of(each.tag), []) for each in limited}
 
     # -- kills -----------------------------------------------------------------------------------
 
     def kill(self, process: SpawnedProcess) -> None:
         """Kills all processes of a container. `check_ending` kills any that were missed.
 
-        Pass a command only if its container is being killed too, because this also kills that container.
+        If `process` is a command, this may kill the whole container that the command runs in.
         """
         process.killed = True
         process.kill()
         if not process.parent_container:
-            # The container may be frozen for the copying of a volume, and would then not die under cgroup v1.
+            # The container's cgroup may be frozen, and under cgroup v1 a frozen process does not die.
             self._forker.cgroups.thaw(process.group)
         self._check_at = 0.0
         self._recheck_s = RECHECK_S
         if process.has_pid_namespace:
             return
+        # `cgroups.kill` returns False if it cannot kill the whole cgroup at once, which needs cgroup v2.
         if process.parent_container or not self._forker.cgroups.kill(process.group):
             for pid in self._members(process):
                 process_tags.kill(pid, process.tag)

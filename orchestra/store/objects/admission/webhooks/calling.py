@@ -1,8 +1,8 @@
 """Calls one admission webhook, applies its failurePolicy, and keeps statistics for metrics and diagnosis.
 
-`dispatching.py` decides which webhooks to call. A "form" (a `Resource`) is the API group and version in which
-a webhook gets the request's objects. `Attributes` describes the request, and its `author` is the user or
-component that makes the write. A master is a control plane server.
+`dispatching.py` decides which webhooks to call. A `form` is the requested resource in the API group and
+version that the webhook expects, such as deployments in apps/v1. `Attributes` describes the request, and its
+`author` is the user or component that makes the write. A master is a control plane server.
 
 A `Hook` is one webhook. Its `configuration` is the name of the Mutating- or ValidatingWebhookConfiguration
 that defines it, and its `kind` is the kind of that object.
@@ -30,15 +30,15 @@ from orchestra.store.objects.extension_client import ExtensionClient, FailureCau
 
 log = get_logger("admission")
 
-# The limit of concurrent calls of one webhook; further calls wait. The transport's limit for a server is
-# higher, so that other webhooks on the same server can still be called.
+# The limit of concurrent calls of one webhook; further calls wait. The HTTP client allows more than this for
+# one server, so that other webhooks on the same server can still be called.
 CONCURRENT_CALLS_MAX: Final = 96
 # Reviews with larger objects are encoded one at a time, with pauses, because many webhooks may be called at
 # once and the encoding blocks the event loop.
 _LARGE_REVIEW_BYTES: Final = 256 << 10
 # A call ends this long before the deadline of the write's author, who then learns which webhook was slow.
 _MARGIN_SECONDS: Final = 0.25
-# A patch may always have this many JSON values: enough for 10,000 operations, which have four values each.
+# A patch may have at least this many JSON values, even where `values_max` is lower.
 _PATCH_VALUES: Final = 50_000
 
 
@@ -88,7 +88,7 @@ class WebhookCaller:
         state = self.records.get(hook.key) or self.records.setdefault(hook.key, WebhookState())
         now = _now()
         caller_seconds_left = attributes.author.seconds_left()
-        # `webhook_deadline` is infinite unless the author limits the total time for the webhooks of a write.
+        # `webhook_deadline` is when all webhooks of this write must be done. It is usually infinite.
         seconds = min(hook.spec.timeoutSeconds, attributes.webhook_deadline - now)
         is_cut_short = caller_seconds_left is not None and caller_seconds_left - _MARGIN_SECONDS < seconds
         if caller_seconds_left is not None and is_cut_short:
@@ -112,14 +112,15 @@ class WebhookCaller:
             # `fails_open` means the failurePolicy Ignore. But a timeout caused by the author's deadline is
             # not ignored, or an author could bypass the webhook by setting a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
-            # `is_needed` is true if a node writes a pod's status, or requests a service account token, in a
-            # namespace that contains some webhook's Service. Blocking that could keep the webhook's own pod
-            # from ever becoming ready. `memoized` returns a cached index of all configured webhooks.
-            is_needed = attributes.snapshot.memoized(WebhookIndex).is_needed_by_webhook_pod(attributes)
-            # Only the registration of a node has a time budget for webhooks. It ignores failures whatever the
-            # failurePolicy, because the webhook's pod may be on that node, and unreachable until the node is
-            # registered.
-            if not (may_pass or is_needed) and attributes.author.webhook_budget_seconds is None:
+            # Unlike Kubernetes, Orchestra ignores the failure in two more cases, whatever the failurePolicy.
+            # In both, refusing the write could keep a webhook's own pod from ever serving again:
+            # 1. A node writes a pod's status or requests a service account token, and the namespace is one
+            #    that has the Service of any webhook. `webhooks` is an index of all configured webhooks.
+            webhooks = attributes.snapshot.memoized(WebhookIndex)
+            is_needed_by_webhook_pod = webhooks.is_needed_by_webhook_pod(attributes)
+            # 2. The write registers a node. Only such writes have `webhook_budget_seconds`.
+            is_node_registration = attributes.author.webhook_budget_seconds is not None
+            if not (may_pass or is_needed_by_webhook_pod or is_node_registration):
                 raise _call_failed_error(hook, failure) from None
             outcome = "ignored"
             prefix = "mutation" if hook.is_mutating else "validating"
@@ -152,10 +153,10 @@ class WebhookCaller:
             why = f"context deadline exceeded: {CONCURRENT_CALLS_MAX} earlier calls wait for their answers"
             raise RemoteError(FailureCause.TIMEOUT, why) from None
         try:
-            objects = await attributes.encoded_documents(form)
-            if sum(map(len, objects)) > _LARGE_REVIEW_BYTES:
+            new_and_old_json = await attributes.encoded_documents(form)
+            if sum(map(len, new_and_old_json)) > _LARGE_REVIEW_BYTES:
                 await self._pacer.wait()
-            body = reviews.encode_review(version, uid, attributes.admission_request(form), *objects)
+            body = reviews.encode_review(version, uid, attributes.admission_request(form), *new_and_old_json)
             if (seconds := deadline - _now()) <= 0:
                 raise RemoteError(FailureCause.TIMEOUT, "context deadline exceeded")
             limit = reviews.RESPONSE_BYTES + 2 * len(body)
@@ -173,14 +174,15 @@ class WebhookCaller:
                     response.patch, max(values_max(form), _PATCH_VALUES)
                 )
 
-            return await compute_in_thread_if(len(response_body) > OFFLOAD_THRESHOLD_BYTES, read, "decoding")
+            is_large = len(response_body) > OFFLOAD_THRESHOLD_BYTES
+            return await compute_in_thread_if(is_large, read, queue_name="decoding")
         finally:
             state.call_slots.release()
 
 
 def values_max(form: Resource) -> int:
     """Returns how many fields and list items an object may have after a patch."""
-    # A strategy has the rules that are specific to one kind, whatever its API version.
+    # `form.stored` is the resource's kind, and a strategy has the rules and limits of one kind.
     return strategy_of(form.stored).values_max
 
 
