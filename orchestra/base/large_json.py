@@ -1,9 +1,9 @@
 """Parses and writes the JSON of API objects so that a large object does not block the event loop.
 
-The C code of the module `json` holds the GIL for a whole document, which is half a second for the largest
-object, even in a worker thread. So in a worker thread (see `orchestra.base.offloading`), a document with many
-values goes through the Python code of `json`, which is slower but lets Python switch threads. The results are
-the same.
+The C code of the module `json` holds the GIL for a whole document, even in a worker thread. For an object of
+the maximum size that the API accepts, that can take half a second. So in a worker thread (see
+`orchestra.base.offloading`), a document with many values goes through the Python code of `json`, which is
+slower but lets Python switch threads. The results are the same.
 """
 
 import heapq
@@ -19,11 +19,16 @@ VALUES_PER_C_CALL_MAX: Final = 10_000
 _CONTAINERS: Final = (dict, list, tuple)
 
 
+def _is_on_event_loop() -> bool:
+    """Whether the caller is not in a worker thread. It then blocks the loop anyway, so the C code is best."""
+    # Only worker threads set this context variable. Its value does not matter here.
+    return YIELD_HOOK.get() is None
+
+
 def loads(text: str | bytes, **options: Any) -> Any:
     """Does what `json.loads` does."""
-    # YIELD_HOOK is None on the event loop's thread, and set in worker threads. Parsing on the loop's thread
-    # blocks the loop either way, so there the faster C code is used.
-    if len(text) <= VALUES_PER_C_CALL_MAX or YIELD_HOOK.get() is None:
+    # Each value takes at least one character, so a short text cannot have too many.
+    if len(text) <= VALUES_PER_C_CALL_MAX or _is_on_event_loop():
         return json.loads(text, **options)
     if isinstance(text, bytes):
         text = text.decode(json.detect_encoding(text), "surrogatepass")
@@ -52,7 +57,7 @@ def encoder(*, sort_keys: bool = False, **options: Any) -> Callable[[Any], str]:
     python_encoder = json.JSONEncoder(separators=(",", ":"), **options)
 
     def encode(value: Any) -> str:
-        if YIELD_HOOK.get() is None or not _has_many_values(value):
+        if _is_on_event_loop() or not _has_many_values(value):
             return c_encoder.encode(value)
         return "".join(python_encoder.iterencode(_with_sorted_keys(value) if sort_keys else value))
 

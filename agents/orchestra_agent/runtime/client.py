@@ -1,25 +1,25 @@
 """Sends the agent's requests to the spawner, matches the replies to them, and receives the spawner's events.
 
-This code runs in the agent, the node's daemon. The spawner is a separate process, which runs the node's
+This code runs in the node agent, Orchestra's kubelet. The spawner is a separate process that runs the node's
 containers and outlives the agent. `local.LocalRuntime` is the only user of this client, and
 `spawner.protocol` defines the messages. A "command" is a program that is executed in a running container, as
 by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch.
 
 Most operations do what their names say. These are the others:
 
-- `renew` makes the spawner replace its own code with that of another Orchestra version, as in an upgrade.
-- `list` returns the spawner's pods and containers, so that a restarted agent can take them over.
+- `renew` upgrades the spawner: it executes another Orchestra version with execve(2), and keeps its children.
+- `list` returns the spawner's pods and containers, so that a restarted agent can manage them again.
 - `open` and `close` create and end a pod's sandbox. `network` returns a file descriptor of its network
-  namespace, and `file` a descriptor for rewriting one of the files, such as /etc/hosts, that `open` created.
+  namespace. `file` returns one through which the agent can rewrite a pod's file, such as /etc/hosts.
 - `attach` returns descriptors of a container's standard streams, and `end_input` closes its standard input.
-- `remember` keeps a pod's serialized state in the spawner for the next agent, and `forget` drops it.
+- `remember` saves a pod's state in the spawner, so that it survives an agent restart. `forget` drops it.
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
-- `lease` extends the time until which pods with the annotation `orchestra.dev/at-most-one` may run on this
-  node. The spawner kills them at that time, so that a replacement can safely start on another node.
-- `bequeath` gives the spawner a gRPC call to make if the agent dies. That call tells a master (a control
-  plane server) that the node's pods still run, so that it does not replace them.
-- `dns` returns the sockets of the node's DNS server, and `listen` the socket of a node port.
-  `keep_listening` closes the sockets of the node ports that are no longer needed.
+- `lease` postpones a deadline at which the spawner kills the pods with the annotation
+  `orchestra.dev/at-most-one`. Once it has passed, their replacements can safely start on another node.
+- `bequeath` stores an encoded gRPC request, which the spawner sends to the control plane if the agent dies.
+  It says that the node's pods still run, so that they are not replaced.
+- `dns` returns the sockets for the agent's DNS server, and `listen` the listening socket for a Service's
+  nodePort. `keep_listening` lists the nodePort sockets that are still needed; the spawner closes the others.
 """
 
 from __future__ import annotations
@@ -80,9 +80,9 @@ class SpawnerClient:
         self._ids = itertools.count(int.from_bytes(os.urandom(6), "big"))
         # The operation and the future reply of each unanswered request, by its id.
         self._pending: dict[int | None, tuple[str, asyncio.Future[protocol.Reply]]] = {}
-        # The future exit code of each running interactive command, by the id that the spawner has given it.
+        # The future exit code of each running `kubectl exec` command, by the id that the spawner gave it.
         self._commands: dict[str, asyncio.Future[int]] = {}
-        # None means that the spawner is lost. There is one exit for each container, which bounds the queue.
+        # None means that the spawner is lost. The queue needs no size limit, as a container exits only once.
         self._exits: asyncio.Queue[Exit | None] = asyncio.Queue()
         # Whether this agent has received the list of containers (the operation `list`).
         self._has_list = False
@@ -276,8 +276,8 @@ class SpawnerClient:
     def _on_unexpected_error(self, reply: protocol.ProcessErrorReply) -> None:
         """Reports a failed start that no caller waits for as an exit.
 
-        The agent's previous process has requested that start. The reply to `list` has shown the container as
-        running, so without an exit this process would never learn that the start has failed.
+        This happens if the agent has restarted while the spawner was starting a container. The reply to
+        `list` has shown the container as running, so without an exit the agent would go on believing that.
         """
         # Any other ErrorReply lacks this key.
         reply = {"container": "", **reply}
@@ -348,18 +348,25 @@ def _failure_of(reply: protocol.ErrorReply) -> RuntimeFailure:
 def _failed_start(reply: protocol.ProcessErrorReply) -> Exit:
     why = f"{reply['stage']}: {reply['error']}"
     started_ns = reply["started_ns"]
-    # No signal has ended it (0), and it has exited at the time of its start.
-    return Exit(reply["container"], reply["pod"], _EXIT_CODE_NOT_RUN, 0, started_ns, started_ns, why)
+    return Exit(
+        reply["container"],
+        reply["pod"],
+        code=_EXIT_CODE_NOT_RUN,
+        signal=0,
+        started_ns=started_ns,
+        exited_ns=started_ns,
+        message=why,
+    )
 
 
-def completed_state(state: protocol.ContainerRecord) -> protocol.ContainerRecord:
+def with_record_defaults(state: protocol.ContainerRecord) -> protocol.ContainerRecord:
     """Returns a container's state with the keys that an older spawner leaves out."""
     return {**_CONTAINER_RECORD_DEFAULTS, **state}
 
 
 def exit_of(state: protocol.ContainerRecord) -> Exit:
     """Converts the spawner's description of a container that has ended."""
-    state = completed_state(state)
+    state = with_record_defaults(state)
     return Exit(
         state["container"],
         state["pod"],

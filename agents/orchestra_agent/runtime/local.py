@@ -33,8 +33,8 @@ from orchestra_agent.runtime.client import (
     REQUEST_TIMEOUT_S,
     RequestTimeout,
     SpawnerClient,
-    completed_state,
     exit_of,
+    with_record_defaults,
 )
 from orchestra_agent.runtime.connection import SpawnerConnection
 from orchestra_agent.runtime.contract import (
@@ -404,8 +404,8 @@ class LocalRuntime:
         self._root_fds = reply["given"]
         running: dict[str, RunningContainer] = {}
         exits: list[Exit] = []
-        # `completed_state` fills in the keys that an older spawner omits.
-        for state in map(completed_state, reply["containers"]):
+        # `with_record_defaults` fills in the keys that an older spawner omits.
+        for state in map(with_record_defaults, reply["containers"]):
             if state["ended"]:
                 exits.append(exit_of(state))
             else:

@@ -1,6 +1,7 @@
 """Decodes the requests of etcd's KV service, validates them, and converts them to the store's operations.
 
-The checks and their order are etcd's, so an invalid request gets the same error as from etcd.
+Orchestra's key-value store can serve etcd clients. The checks and their order are etcd's, so an invalid
+request gets the same error as from etcd.
 
 Source: etcd's server/etcdserver/api/v3rpc/key.go.
 """
@@ -39,7 +40,7 @@ from orchestra.store.mvcc.model import (
     Txn,
 )
 
-# The message limit of etcd's gRPC server: etcd's request limit (our MAX_COMMAND_BYTES) plus 512 KiB.
+# The message limit of etcd's gRPC server: its request limit of 1.5 MiB (MAX_COMMAND_BYTES) plus 512 KiB.
 MESSAGE_BYTES_MAX: Final = 2048 * 1024
 # etcd's compact revision before the first compaction.
 NEVER_COMPACTED: Final = -1
@@ -151,8 +152,9 @@ def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: in
         elif which == "request_range":
             read = range_of(request.request_range)
             if read.revision < min(0, compacted):
-                # The store reads a negative revision as "the newest". But in a transaction, etcd rejects one
-                # that is below the compact revision. For example, -2 always fails, and -1 after a compaction.
+                # Our store would treat any negative revision as "the newest". Within a transaction, etcd
+                # rejects a revision below the compact revision, which starts at -1. So revision -1 works
+                # until the first compaction, and -2 never does.
                 raise EtcdError(COMPACTED)
             ops.append(read)
         elif which == "request_delete_range":
@@ -160,7 +162,7 @@ def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: in
         elif which == "request_txn":
             ops.append(txn_of(request.request_txn, compacted, operations_max))
         else:
-            # etcd returns this error for an empty operation, too.
+            # The operation has no request in it. etcd reports that as "key not found".
             raise EtcdError(KEY_NOT_FOUND)
     return ops
 

@@ -1,9 +1,11 @@
 """Implements `orchestra create job` and `create cronjob`, which build these objects from flags.
 
-Unlike with kubectl, --image is optional: without an image, the command runs from the node's own file system.
+Unlike Kubernetes, Orchestra allows a container without an image, which runs a program that is installed on
+the node. So --image is optional.
+
 `create.py` registers the commands. The module `generated` has helpers for commands that build an object from
-flags. With `takes_command`, the words after `--` are the container's command, and the `Session` (one run of
-the CLI) has them in `trailing_arguments`.
+flags. `takes_command=True` lets the user give the container's command after `--`. The `Session` (one run of
+the CLI) has those words in `trailing_arguments`, and the positional arguments before them in `arguments`.
 """
 
 from orchestra.base.errors import UsageError
@@ -46,11 +48,11 @@ async def _create_job(session: Session) -> int:
     # A ChangePrinter sends the writes and prints their results. It honors --dry-run, and its `finish` prints
     # the objects if --output asks for them.
     changes = ChangePrinter(session)
-    name = generated.one_name(session.arguments, "job")
+    name = generated.one_name(session.arguments, subcommand="job")
     if source := getattr(session.options, "from"):
         job = await _job_from_cron_job(session, name, source)
     else:
-        job = batch.Job(spec=_job_spec_from_flags(session, name, "Never"))
+        job = batch.Job(spec=_job_spec_from_flags(session, name, restart_policy="Never"))
         job.metadata.name = name
     await changes.create(job)
     changes.finish()
@@ -61,7 +63,7 @@ async def _create_cron_job(session: Session) -> int:
     changes = ChangePrinter(session)
     options = session.options
     cron_job = batch.CronJob()
-    cron_job.metadata.name = generated.one_name(session.arguments, "cronjob")
+    cron_job.metadata.name = generated.one_name(session.arguments, subcommand="cronjob")
     if not options.schedule:
         raise UsageError("--schedule is required, such as --schedule='30 2 * * *'")
     if options.restart not in ("OnFailure", "Never"):

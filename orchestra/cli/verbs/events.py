@@ -1,7 +1,7 @@
 """Implements `orchestra events`, which lists or watches Events, oldest first, like `kubectl events`.
 
 A `Session` is one run of a command, with its parsed flags (`options`), its API client and its output. Its
-`namespace` is "" with --all-namespaces, and otherwise `settings.namespace`, the one that the user has chosen.
+`namespace` is the one that the user has chosen, or "" with --all-namespaces.
 """
 
 from collections.abc import Sequence
@@ -40,8 +40,9 @@ async def _field_selector_for(session: Session, target: str) -> str:
         return ""
     if target.count("/") != 1:
         raise UsageError("--for must be in resource/name form")
-    # This parses TYPE/NAME into a kind and a name. It asks the server for custom kinds if TYPE may be one.
-    kind, name = (await select_with_custom_kinds(session, [target])).targets[0]
+    # This parses TYPE/NAME. TYPE may be a custom resource, which takes a request to the server.
+    selection = await select_with_custom_kinds(session, [target])
+    kind, name = selection.targets[0]
     return f"involvedObject.kind={kind.kind},involvedObject.name={name}"
 
 
@@ -72,7 +73,7 @@ async def _events(session: Session) -> int:
     if events or not output.is_table:
         print_events(events)
     elif not options.watch:
-        suffix = "" if options.all_namespaces else f" in {session.settings.namespace} namespace."
+        suffix = "" if options.all_namespaces else f" in {session.namespace} namespace."
         session.warn(f"No events found{suffix}")
     if options.watch:
         async with session.client.watch(
@@ -104,7 +105,8 @@ COMMANDS = (
         orchestra events --types=Warning -A -w
         """,
         _events,
-        # Without --watch, the command runs on a blocking socket, which saves the time to import asyncio.
+        # A "short read" is a run that makes a few requests and exits. The CLI runs it without importing
+        # asyncio, so that it starts faster.
         is_short_read=lambda session: not session.options.watch,
     ),
 )

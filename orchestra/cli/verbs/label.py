@@ -160,12 +160,12 @@ async def _update_object(
             dry_run=changes.is_server_dry_run,
         )
     if kind.is_built_in:
-        from orchestra.objects.validation.workload.scale_to_zero import sleeping_warnings
+        from orchestra.objects.validation.workload.scale_to_zero import scale_to_zero_warnings
 
         # Unlike Kubernetes, Orchestra scales an idle workload to zero ("to sleep") if it has the annotation
-        # orchestra.dev/sleep-after. `sleeping_warnings` finds misspellings of that key, and uses of it that
-        # have no effect. Only warnings about the keys that this command changes are shown.
-        for warning in sleeping_warnings(updated):
+        # orchestra.dev/sleep-after. `scale_to_zero_warnings` finds misspellings of that key, and uses of it
+        # that have no effect. Only warnings about the keys that this command changes are shown.
+        for warning in scale_to_zero_warnings(updated):
             if warning.path in (f"metadata.{field}[{key}]" for key in patch):
                 session.warn(f"Warning: {warning}")
     if field == "annotations":

@@ -27,7 +27,7 @@ from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads import jobs
-from orchestra.objects.workloads.rollouts import keeps_pods, progress_of
+from orchestra.objects.workloads.rollouts import keeps_pods_running, progress_of
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 
 if TYPE_CHECKING:
@@ -99,8 +99,7 @@ async def wait_for_object(
             await first_of(watch_objects_until(client, watched, namespace, is_done, seconds=None), pulls)
 
     try:
-        # `keeps_pods` is true for the workloads that keep a number of pods running, such as Deployments.
-        if keeps_pods(kind):
+        if keeps_pods_running(kind):
             await wait_until(cast("Kind[ScalableObject | apps.DaemonSet]", kind), is_rolled_out)
         elif kind is JOB:
             await wait_until(JOB, lambda found: _is_job_done(found.get(f"{namespace}/{name}")))

@@ -18,7 +18,7 @@ from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.revisions import current_replica_set
-from orchestra.objects.workloads.rollouts import keeps_pods
+from orchestra.objects.workloads.rollouts import keeps_pods_running
 from orchestra.pb import batch, core
 
 if TYPE_CHECKING:
@@ -115,7 +115,7 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     kind = kind_of(obj)
     metadata = obj.metadata
     # Of the other kinds, only workloads with long-running pods are explained, such as Deployments.
-    if kind not in (POD, JOB) and not keeps_pods(kind):
+    if kind not in (POD, JOB) and not keeps_pods_running(kind):
         return []
     try:
         live = cast("WorkloadObject | core.Pod", await client.get(kind, metadata.namespace, metadata.name))

@@ -1,10 +1,10 @@
-"""Explains why a pod gets no node, and which change would help. See docs/why.md.
+"""Explains why a pod cannot be scheduled, and which change would help. See docs/why.md.
 
-The command `orchestra why` runs it, and so does a master when the dashboard asks for such an explanation. The
-scheduler keeps no record of its decisions, so this package reads the cluster and simulates those decisions
-with `control/scheduling/advice`.
+This code runs in the command `orchestra why`, and in the control plane for the web dashboard. The scheduler
+keeps no record of its decisions, so this package reads the cluster and simulates those decisions with
+`control/scheduling/advice`.
 
-Start with `query`. `cluster_reader` reads the objects, and `storage` simulates claims and their volumes.
-`subjects` collects the pods to simulate, including those that a workload has not created yet, and `admission`
-applies admission to the latter. `sentences` words the result.
+Start with `query`. `cluster_reader` reads the objects, and `storage` simulates PersistentVolumeClaims and
+their volumes. `subjects` collects the pods to simulate. For a pod that a workload has not created yet,
+`admission` simulates admission control. `sentences` turns the result into text for the user.
 """

@@ -2,8 +2,8 @@
 
 That command installs a cluster over SSH on the hosts that a file, the "inventory", lists. The checks find
 duplicate names and addresses, clocks that differ, and ports that one host cannot reach on another. Each
-returns findings: a problem with its remedy. All functions are pure. `orchestra.hosts.fleet` sends the packets
-that `paths_to_probe` asks for.
+returns findings: a problem with its remedy. All functions are pure: the caller tests the connections that
+`paths_to_probe` lists, and passes the failed ones to `blocked_port_findings`.
 
 Hosts are identified by their index in the list `hosts`. A host has one or both of two roles: a "master" runs
 the control plane, and an "agent" (like the kubelet) makes its host a node.
@@ -19,7 +19,7 @@ from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.cluster import NEW_MACHINE_ID
+from orchestra.objects.findings.cluster import DUPLICATE_MACHINE_ID_REMEDY
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 
 
@@ -40,7 +40,7 @@ class ProbePath(NamedTuple):
 
     source: int
     target: int
-    # The protocol and number of a port on which one of the target's roles listens. Its `use` says what for.
+    # A port on which the target will listen. Its `use` is a phrase for messages, such as "the master's API".
     port: RolePort
 
 
@@ -59,13 +59,14 @@ def between_hosts_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int,
         yield index, Finding(problem, remedy, is_fatal=True)
     for index, first in _duplicates(hosts, (host.facts.machine_id for host in hosts)):
         problem = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
-        # NEW_MACHINE_ID is the text of the remedy.
-        yield index, Finding(problem, NEW_MACHINE_ID, is_fatal=False)
+        yield index, Finding(problem, DUPLICATE_MACHINE_ID_REMEDY, is_fatal=False)
     # `facts.clock` is the offset of a host's clock from that of the machine on which the command runs.
     median = median_offset([host.facts.clock for host in hosts])
     reference_name = "those of the other hosts" if len(hosts) > 1 else "that of the machine that you type on"
     for index, host in enumerate(hosts):
-        for finding in clock_skew_findings(host.facts, median, reference_name, MASTER in host.purpose.roles):
+        is_master = MASTER in host.purpose.roles
+        # This reports a host whose clock is too far from the median.
+        for finding in clock_skew_findings(host.facts, median, reference_name, is_master):
             yield index, finding
         if not host.address:
             problem = "the address that other hosts reach it at is unknown"
@@ -90,7 +91,7 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     """
     with_address = [index for index, host in enumerate(hosts) if host.address]
     masters = [index for index in with_address if MASTER in hosts[index].purpose.roles]
-    # Nodes with --network=host are left out: their pods use the host's network, and need no tunnel.
+    # Pods on different nodes may talk through a VXLAN tunnel. Nodes with --network=host take no part in it.
     nodes = [index for index in with_address if hosts[index].purpose.has_pod_network]
     paths = []
     # Every host calls the API of every master.
@@ -128,7 +129,7 @@ def blocked_port_findings(
 
 
 def _needs_tunnel(host: ExaminedHost, other: ExaminedHost) -> bool:
-    """Whether two nodes need VXLAN between them: if a flag forces it, or if they share no network.
+    """Whether two nodes need VXLAN: if one's agent has --network=vxlan, or if a router is between them.
 
     It returns False if that is unknown, because the other node has no IPv4 address.
     """

@@ -3,8 +3,9 @@
 `orchestra fleet up` installs a cluster on a "fleet", a list of hosts that it reaches over SSH.
 
 Each check is a pure function of the machine's facts (what a shell script has found out about it) and its
-purpose: the roles ("master", "agent") that it is meant to have, with their flags. A check yields findings.
-Each has a problem, a remedy, whether the problem is fatal, and optionally a shell script that `--fix` runs.
+purpose: the roles that it is meant to have, with their command-line flags. The role "master" runs the control
+plane, and "agent" runs the node agent, Orchestra's kubelet. A check yields findings. Each has a problem, a
+remedy, whether the problem is fatal, and optionally a shell script that `--fix` runs.
 """
 
 import shlex
@@ -67,7 +68,8 @@ def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]
 
 def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
     address = purpose.flag(MASTER, "advertise").rpartition(":")[0].strip("[]")
-    # `lacks_address` is True only for an IP address that is certainly not one of the machine's.
+    # `lacks_address` is False when in doubt: for a host name, or a public address that NAT may map to the
+    # machine. `facts.address` is the machine's own IP address, as the script has detected it.
     if facts.lacks_address(address):
         yield Finding(
             f"the master advertises {address}, but the machine has {facts.address}",
@@ -77,6 +79,7 @@ def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -
 
 
 def _architecture_findings(facts: MachineFacts) -> Iterator[Finding]:
+    # `user_arch` is the architecture of the user space, which may be 32-bit under a 64-bit kernel.
     if facts.kernel_arch in ("aarch64", "x86_64") and facts.user_arch != facts.kernel_arch:
         yield Finding(
             f"the kernel is {facts.kernel_arch} but the programs are {facts.user_arch}, "
@@ -118,6 +121,7 @@ def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 
 def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
+    """Yields a finding for each port that is in use, and that a role which is not installed yet needs."""
     for port in purpose.ports_to_be_bound:
         program = facts.ports.get((port.protocol, port.number))
         if program is None:
@@ -193,7 +197,8 @@ def missing_nft_findings(facts: MachineFacts) -> Iterator[Finding]:
 def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
     yield from missing_nft_findings(facts)
     if facts.missing_modules:
-        # The netfilter queue modules only serve to hold connections to workloads that are scaled to zero.
+        # Orchestra can scale an idle workload to zero pods. It needs the modules `*_queue` (NFQUEUE) only to
+        # delay new connections to such a workload until a pod has started.
         only_queues = all(name.endswith("_queue") for name in facts.missing_modules)
         feature = "scaling to zero" if only_queues else "the pod network"
         yield Finding(
@@ -213,6 +218,7 @@ def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
     ]
     for owner in dict.fromkeys(each.owner for each in closed):
         chains = [each for each in closed if each.owner == owner]
+        # The `nft` or `firewall-cmd` commands that add rules to accept pods' packets.
         commands = "; ".join(dict.fromkeys(line for each in chains for line in accept_pods_commands(each)))
         what = "forwarded" if any(each.hook == "forward" for each in chains) else "incoming"
         when = "" if owner == "firewalld" else " now and at each boot"

@@ -1,8 +1,9 @@
-"""The interface through which `orchestra service` manages a master or a node agent under any init system.
+"""The interface through which `orchestra service` manages Orchestra's daemons under any init system.
 
-A "service" here is a system service, not a Kubernetes Service, and its "role" is "master" or "agent". Its
-`ServiceLayout` has the role and the paths of the service's files. The implementations are in `systemd.py`
-and, for machines without systemd, in `supervised.py`. This module also has the helpers that they share.
+A "service" here is a system service, not a Kubernetes Service. Its "role" is "master" (the control plane) or
+"agent" (the node agent, like the kubelet). Its `ServiceLayout` has the role and the paths of its files. It is
+"ready" once the daemon has said so through sd_notify. The implementations are in `systemd.py` and, for
+machines without systemd, in `supervised.py`. This module also has the helpers that they share.
 """
 
 import os
@@ -104,7 +105,7 @@ class SystemService(ABC):
             temporary.unlink(missing_ok=True)
 
     def _start_error(self, problem: str) -> OrchestraError:
-        """Returns the error for a failed start, with the log's last lines. `problem` follows "the agent"."""
+        """Returns an error that reads "the ROLE PROBLEM", and quotes the last lines of the service's log."""
         role = self.layout.role
         lines = "".join(f"\n  {line}" for line in self.logs(_FAILURE_LOG_LINES).splitlines())
         ending = f" Its log ends:{lines}" if lines else ""
@@ -120,6 +121,8 @@ def running_status(pid: int, *remarks: str) -> ServiceStatus:
 
 def run_command(*command: str, seconds: float = _COMMAND_SECONDS, check: bool = True) -> str:
     """Runs a command detached from the caller's terminal, and returns its standard output.
+
+    It gets the same fixed environment variables as the service, and not the caller's.
 
     Raises: CommandTimeout after `seconds`; OrchestraError if it cannot start or, with `check`, if it fails.
     """

@@ -1,13 +1,15 @@
 """Treats a zero value and an unset field as equal wherever Kubernetes does.
 
-All fields of our protobuf messages distinguish unset from zero. Go's structs do so only for pointers; we call
-their other fields plain. Go clients send `workingDir: ""` and `resources: {}` even if the object lacked them,
-and to Kubernetes these mean the same as no value. So one object has many equivalent forms.
+All fields of our protobuf messages distinguish unset from zero. Kubernetes' Go structs do so only for pointer
+fields. A field is "plain" if it is no pointer in Go. Go clients send `workingDir: ""` and `resources: {}`
+even if the object lacked them, and to Kubernetes these mean the same as no value. So one object has many
+equivalent spellings, called its "forms".
 
-`clear_zeros` removes such zero values from the body of a REST request. The store may hold any form, because
-our gRPC API keeps what it is sent. So if the stored object has `workingDir: ""` and an update omits that
-field, `keep_form` sets it in the update too, and a later `==` finds no change. `same` compares messages
-regardless of their forms.
+- `clear_zeros` removes such zero values from the body of a REST request. Writes through Orchestra's gRPC API
+  skip that step, so a stored object may have any form.
+- `keep_form` keeps a mere change of form from looking like an update. If the stored object has
+  `workingDir: ""` and the new one omits that field, it sets the field in the new one too.
+- `same` compares messages regardless of their forms.
 
 A `Schema` describes a message type, and `Schema.direct` maps its protobuf field numbers to `Field`s. A
 field's `Shape` is the kind of value that it has in JSON; RAW stands for arbitrary JSON. A field has a
@@ -68,10 +70,10 @@ def _field_rules(schema: Schema) -> dict[int, tuple[str, bool, _Normalize | None
 
 
 def _is_zero_cleared(field: Field) -> bool:
-    # A required quantity of 0 stays, because other code parses it and would fail on an empty string.
+    # A required quantity of 0 stays: once cleared it would read as "", which is no valid quantity.
     if field.shape is Shape.QUANTITY and field.required:
         return False
-    # JSON has null for Go's zero time, whether the Go field is a pointer or not.
+    # Go writes a zero time as null in JSON. So it equals an unset time even if the field is not plain.
     return field.plain or (field.shape in _TIMES and not field.is_list and not field.is_map)
 
 

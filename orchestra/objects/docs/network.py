@@ -1,7 +1,7 @@
-"""Field documentation for the nested protobuf messages of Services and their endpoints.
+"""Field documentation for the API types within Services and their endpoints, such as ServiceSpec.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are a type's name and then a field
+name. The field name "" describes the type itself.
 """
 
 from collections.abc import Mapping

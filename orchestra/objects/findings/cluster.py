@@ -20,7 +20,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
 # The remedy for machines that were cloned from one disk image, and so share a machine id.
-NEW_MACHINE_ID: Final = (
+DUPLICATE_MACHINE_ID_REMEDY: Final = (
     "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
     "reboot, which may change its address"
 )
@@ -113,4 +113,4 @@ def _machine_id_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         if machine_id and len(names) > 1:
             listed = abbreviate_names(list(names.values()))
             problem = f"nodes {listed} have one machine id, so DHCP may give them one address"
-            yield Finding(problem, NEW_MACHINE_ID, is_fatal=False)
+            yield Finding(problem, DUPLICATE_MACHINE_ID_REMEDY, is_fatal=False)

@@ -4,10 +4,11 @@ This module checks the metadata, and leaves the rest to the kind's strategy, its
 `orchestra.objects.strategies`. The object store calls it for every write, and the command line for manifests.
 
 The checks expect objects that have their defaults. They change nothing, and see no other object: the store
-checks what depends on other objects, such as a name that is taken. A check reports at most 1000 violations.
+checks what depends on other objects, such as a name that is taken. A `FieldErrors` collects the violations,
+up to 1000.
 
-A workload *sleeps* while it is scaled to zero for being idle. It opts in to that with an annotation, and
-`validate_sleeping` and `sleeping_warnings` check its scale-to-zero annotations.
+Unlike Kubernetes, Orchestra scales an idle workload to zero replicas if its annotations ask for that. The
+validation and the warnings here cover those annotations too.
 """
 
 from collections.abc import Iterator
@@ -22,8 +23,8 @@ from orchestra.objects.validation.metadata import validate_metadata, validate_me
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.validation.workload.scale_to_zero import (
     SCALE_TO_ZERO_KINDS,
-    sleeping_warnings,
-    validate_sleeping,
+    scale_to_zero_warnings,
+    validate_scale_to_zero,
 )
 
 # The most warnings that are taken from a strategy. There could be millions: for example, a pod gets one for
@@ -43,7 +44,7 @@ def validate_as_sent(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
 
 
 def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]:
-    """Validates an object that is about to be created. With `compiles`, also compiles its CEL expressions."""
+    """Validates a new object. With `compiles`, it also checks that the object's CEL expressions compile."""
     errors = FieldErrors(compiles=compiles)
     _validate_object(errors, obj)
     strategy_of(kind_of(obj)).validate_create(errors, obj)
@@ -90,9 +91,9 @@ def warnings_of(obj: ApiObject, old: ApiObject | None = None) -> list[Violation]
     found = strategy.warnings(obj) if old is None else strategy.update_warnings(obj, old)
     about_name = _name_warnings(obj.metadata.name, strategy.name_is_used_in) if old is None else ()
     # An update does not repeat the warnings about the scale-to-zero annotations that `old` had already.
-    earlier = set() if old is None else set(sleeping_warnings(old, strategy.pod_template(old)))
+    earlier = set() if old is None else set(scale_to_zero_warnings(old, strategy.pod_template(old)))
     about_scale_to_zero = [
-        each for each in sleeping_warnings(obj, strategy.pod_template(obj)) if each not in earlier
+        each for each in scale_to_zero_warnings(obj, strategy.pod_template(obj)) if each not in earlier
     ]
     return [*about_scale_to_zero, *about_name, *islice(found, WARNINGS_MAX)]
 
@@ -103,7 +104,11 @@ def status_warnings_of(obj: ApiObject) -> list[Violation]:
 
 
 def _name_warnings(name: str, used_in: str) -> Iterator[Violation]:
-    """Warns if the name is no DNS label. `used_in` says what is derived from the name, or is ""."""
+    """Warns if the name is no DNS label.
+
+    `used_in` says what the name becomes a part of, such as "Pod names and hostnames". With "", nothing is
+    checked.
+    """
     if not used_in:
         return
     problems = []
@@ -130,4 +135,4 @@ def _validate_object(errors: FieldErrors, obj: ApiObject) -> None:
     validate_metadata(errors, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(errors, obj)
     if kind in SCALE_TO_ZERO_KINDS:
-        validate_sleeping(errors, obj)
+        validate_scale_to_zero(errors, obj)

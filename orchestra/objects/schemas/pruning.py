@@ -24,7 +24,7 @@ _EMPTY_SCHEMA: Final = SchemaNode()
 
 
 class Pruner:
-    """Prunes one object in place. With `quiet` it collects no `problems`, as for a stored object."""
+    """Prunes one object in place. With `quiet` it reports nothing, and `problems` stays empty."""
 
     __slots__ = ("_names_compared", "_quiet", "problems")
 
@@ -50,8 +50,8 @@ class Pruner:
                 continue
             child = properties.get(key, map_values)
             if child is None:
-                # `allows_additional` is None if the schema has no `additionalProperties`. If that keyword is
-                # true or false, the key is kept. With false, validation rejects the key later.
+                # The schema has `additionalProperties: true` or `false`. Pruning keeps the key in both cases,
+                # so that with `false` the later validation can reject it.
                 if node.allows_additional is not None:
                     child = _EMPTY_SCHEMA
                 elif keep_unknown:
@@ -98,12 +98,11 @@ class Pruner:
         """Prunes the apiVersion, the kind and the metadata of an embedded resource."""
         for key in ("apiVersion", "kind"):
             if not isinstance(value.get(key, ""), str):
-                # `describe_value` describes a JSON value, as in `5 (a number)`.
                 self._add(
                     (link, key), f"expected a string, got {describe_value(value.pop(key))}", TYPE_INVALID
                 )
         if "metadata" in value:
-            # This drops unknown and malformed fields. Only with `strict` does it report the unknown ones.
+            # This drops unknown and malformed fields. `strict` adds the unknown ones to `problems`.
             value["metadata"], problems = read_metadata(value["metadata"], strict=self._is_reporting)
             for problem in problems:
                 problem_link: PathLink = (link, "metadata")
@@ -119,8 +118,8 @@ class Pruner:
         if self._is_reporting:
             self.problems.append(FieldProblem(path_steps(link), message, reason))
         elif not self._quiet and reason != UNKNOWN:
-            # The list is full. An unknown field may cause only a warning, but a malformed one must fail the
-            # write, so it replaces the last entry.
+            # `problems` is full, perhaps of unknown fields, which may cause only warnings. This problem is a
+            # malformed field and must fail the write, so it overwrites the last entry.
             self.problems[-1] = FieldProblem(path_steps(link), message, reason)
 
     def _report_unknown(self, node: SchemaNode, key: str, link: PathLink) -> None:
@@ -128,7 +127,11 @@ class Pruner:
             self._add((link, key), self._suggestion(node, str(key)), UNKNOWN)
 
     def _suggestion(self, node: SchemaNode, key: str) -> str:
-        """Returns the message for an unknown field. It suggests a similar name, or a deeper place for it."""
+        """Returns the message for an unknown field.
+
+        It suggests a similar name, or a field of the same name that is nested at most DEPTH_MAX levels
+        deeper, such as `spec.replicas` for `replicas`.
+        """
         if self._may_compare(len(node.properties)):
             similar = nearest(key, list(node.properties))
             if similar:
@@ -137,7 +140,7 @@ class Pruner:
         # Each entry is a path prefix and its schema.
         level = [("", node)]
         for _ in range(DEPTH_MAX):
-            # Looking a name up is cheaper than testing it for similarity, so it counts as an eighth.
+            # This search needs no similarity test, so eight names count as one toward _COMPARED_MAX.
             if not self._may_compare(sum(len(parent.properties) for _, parent in level) // 8):
                 break
             level = [

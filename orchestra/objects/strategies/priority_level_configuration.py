@@ -26,8 +26,8 @@ Level = flowcontrol.PriorityLevelConfiguration
 # The fields of a QueuingConfiguration, with their defaults.
 _QUEUING_DEFAULTS = {"queues": 64, "handSize": 8, "queueLengthLimit": 50}
 _QUEUES_MAX = 10**7
-# Shuffle sharding chooses a flow's `handSize` queues (its "hand") from one hash value, and uses at most this
-# many of its bits.
+# API Priority and Fairness assigns `handSize` of the queues (a "hand") to each flow of requests, based on a
+# hash of the flow. Choosing them takes log2(queues) * handSize bits of the hash, which must not exceed this.
 _HASH_BITS = 60
 
 
@@ -56,7 +56,7 @@ class PriorityLevelStrategy(Strategy[Level]):
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
             errors.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
-        # `same` treats an unset field as equal to its zero value, unless the field is a pointer in Go.
+        # `same` compares as Kubernetes would. Unlike `==`, it finds `handSize: 0` equal to no `handSize`.
         if obj.metadata.name == CATCH_ALL and not same(spec, DEFAULT_PRIORITY_LEVELS[CATCH_ALL].spec):
             errors.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
         if not check_supported(errors, "spec.type", spec.type, ("Exempt", "Limited")):

@@ -1,6 +1,6 @@
 """Computes from a workload's status how far its rollout has come.
 
-`orchestra rollout status`, the client's functions that wait for readiness, and the dashboard use it.
+It is used by `orchestra rollout status`, by client code that waits for a workload, and by the dashboard.
 """
 
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -12,7 +12,7 @@ from orchestra.pb import apps
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RevisionedObject, ScalableObject
 
-# The kinds that replace their pods when the template changes, and keep revisions.
+# The kinds that replace their pods when the template changes. `RevisionedObject` is the union of their types.
 ROLLOUT_KINDS: "Final[tuple[Kind[RevisionedObject], ...]]" = (DEPLOYMENT, DAEMON_SET, STATEFUL_SET)
 
 
@@ -25,14 +25,18 @@ class RolloutProgress(NamedTuple):
     complete: bool
 
 
-def keeps_pods(kind: Kind) -> bool:
+def keeps_pods_running(kind: Kind) -> bool:
     """Whether objects of this kind keep a number of pods running. Jobs do not, because their pods finish."""
     # A scalable kind has the subresource `scale`.
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 
 def progress_of(obj: "ScalableObject | apps.DaemonSet") -> RolloutProgress:
-    """Returns the progress of a workload. A Deployment's `available` is capped at its updatedReplicas."""
+    """Returns the progress of a workload.
+
+    A Deployment's `available` is capped at its updatedReplicas, because availableReplicas also counts the
+    pods of old revisions.
+    """
     if isinstance(obj, apps.DaemonSet):
         available = obj.status.numberAvailable
         wanted = obj.status.desiredNumberScheduled
@@ -103,8 +107,8 @@ def _stateful_set_status(obj: apps.StatefulSet) -> tuple[str, bool]:
             return f"Waiting for partitioned roll out to finish: {counts}...", False
         return f"partitioned roll out complete: {updated} new pods have been updated...", True
     counts = f"{updated} pods at revision {status.updateRevision}..."
-    # kubectl waits for currentRevision to equal updateRevision instead. But if an unfinished update is rolled
-    # back, the two are equal at once, while some pods still run the abandoned revision.
+    # kubectl tests `currentRevision == updateRevision` here, which can report success too early. Rolling back
+    # an unfinished update from A to B makes both fields A at once, while some pods still run B.
     if updated < max(wanted, status.replicas):
         return f"waiting for statefulset rolling update to complete {counts}", False
     return f"statefulset rolling update complete {counts}", True

@@ -10,8 +10,11 @@ A `Progress` is the leader's record of one follower. Its state is SNAPSHOT while
 snapshot, PROBE while the leader searches for the last entry that both logs share, and REPLICATE after that.
 Its `match` is the last index that the follower is known to have.
 
-`RaftCore` and `output.py` call these functions. They do no I/O: received chunks go into the next Ready, the
-batch of work for the code that runs Raft. Sources: the Raft paper, §7; Ongaro's thesis, §5.
+`RaftCore` and `output.py` call these functions with the `RaftState` of one member, whose id is `state.node`.
+They do no I/O. Received chunks collect in `state.chunks`, and go into the next `Ready`, which as in etcd's
+raft is a batch of disk writes and messages for the caller to carry out. A message's `frm` is its sender's id.
+
+Sources: the Raft paper, §7; Ongaro's thesis, §5.
 """
 
 from collections.abc import Iterator
@@ -35,8 +38,8 @@ _RESEND_BACKOFF_MAX = 4
 # The delay before the next snapshot doubles each time that a follower with a full disk refuses one, up to
 # this many times.
 _REFUSAL_BACKOFF_MAX = 4
-# The transfer to a silent follower ends after this many election timeouts, because the leader has to keep the
-# snapshot's data in memory for as long as the transfer lasts.
+# The transfer to a follower that does not respond ends after this many election timeouts, because the leader
+# has to keep the snapshot's data in memory for as long as the transfer lasts.
 _SILENT_TIMEOUTS_MAX = 60
 
 # The follower.
@@ -97,6 +100,7 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
     if state.pending_snapshot is not None:
         state.pending_snapshot = None
         state.log.undo_install()
+        # An AppendResponse could acknowledge entries that this member had only through the snapshot.
         dropped_types.append(AppendResponse)
         if hard_state is not None:
             # `durable` is the index of the last entry that is on this member's disk.
@@ -147,6 +151,7 @@ def postpone(state: RaftState, node: int) -> None:
 def _abort_sending(state: RaftState, progress: Progress) -> None:
     """Ends the transfer, and delays the next by an election timeout, doubled for each refusal."""
     progress.become_probe()
+    # No snapshot is requested for this follower before this tick of Raft's logical clock.
     progress.snapshot_after_tick = state.now_tick + state.settings.election_ticks * (
         1 << progress.snapshot_refusals
     )
@@ -166,7 +171,8 @@ def handle_snapshot_response(state: RaftState, message: SnapshotResponse) -> Non
     if message.done:
         progress.snapshot_refusals = 0
         # Whichever stream this answers, the follower has all entries up to `message.index`.
-        if progress.update_match(message.index):
+        has_match_risen = progress.update_match(message.index)
+        if has_match_risen:
             advance_commit(state)
         if progress.state is ProgressState.SNAPSHOT and progress.match + 1 >= state.log.first_index:
             # The leader's log has the entry after `match`, so replication can go on without probing.
@@ -225,8 +231,8 @@ def _send_chunk(state: RaftState, node: int, outgoing: OutgoingSnapshot, chunk: 
 def tick_snapshots(state: RaftState) -> None:
     """Resends unacknowledged chunks to active followers after an election timeout, then less often.
 
-    A follower is active if it has responded in the current or the previous interval between the leader's
-    quorum checks, which run once per election timeout. Each response sets `recent_active` for that purpose.
+    Once per election timeout, the leader checks that it still has a quorum, and resets each follower's
+    `recent_active`. A follower `is_active` if it has responded since the check before the last one.
     """
     for node, progress in state.followers.items():
         outgoing = progress.outgoing_snapshot

@@ -1,9 +1,9 @@
 """Lists and deletes the kernel's connection tracking entries over netlink, like the `conntrack` tool.
 
-`kernel_services.py` deletes UDP flows whose endpoint has left a Service. The package `policies` deletes flows
-that a NetworkPolicy forbids, and `scale_to_zero` looks for open connections to a Service. A frontend is an
-address, protocol and port of a Service or a hostPort. Functions that call the kernel block, and raise
-OSError.
+The node agent uses it to delete UDP flows whose endpoint has left a Service, to delete flows that a
+NetworkPolicy forbids, and to look for open connections before an idle workload is scaled to zero. A frontend
+(`NatFrontend`) is the IP address, protocol and port at which clients reach a Service or a hostPort. Functions
+that call the kernel block, and raise OSError.
 
 Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlink.c.
 """
@@ -51,7 +51,8 @@ _IPS_DST_NAT = struct.pack("!I", 1 << 5)
 # The TCP states from SYN_RECV to CLOSE_WAIT. A connection that one peer has closed may still carry a
 # response.
 _OPEN_STATES: Final = range(2, 6)
-# By address family, the fixed offsets of the original destination address and port in an encoded entry.
+# By address family: extracts the original destination's address and port from an encoded entry. The kernel
+# puts CTA_TUPLE_ORIG first, so both are always at the same offsets.
 _ORIGINAL_DESTINATION: Final[dict[int, struct.Struct]] = {
     socket.AF_INET: struct.Struct("!24x4s24xH"),
     socket.AF_INET6: struct.Struct("!36x16s24xH"),
@@ -134,8 +135,8 @@ def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> 
     """Deletes each UDP flow that goes to one of these frontends, but not to one of its current endpoints.
 
     A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
-    The decorator runs this in the network namespace of the pod network, which is not the machine's own if the
-    agent runs without root.
+    The decorator runs this in the network namespace that has the pods' routes and NAT rules. That is the
+    machine's own namespace, unless the agent runs without root.
     """
     ports = {frontend.port for frontend in endpoints}
     only_udp = _dump_filter(socket.IPPROTO_UDP)

@@ -1,7 +1,8 @@
 """The node agent's cache of the ConfigMaps and Secrets that its pods refer to.
 
 The master (the control plane) pushes these objects over the agent's session, a long-lived stream. Each
-session begins with a list of all of them, followed by changes. An update of one object is a `wire.Order`.
+session begins with a list of all of them, followed by changes. The protobuf message `wire.Order` is like a
+watch event: it has one `object`, and says whether that was `removed`. This file calls it an "update".
 Environment variables, volumes and image pulls read the cache through a `ConfigLookup`.
 """
 
@@ -21,7 +22,7 @@ ConfigKey: TypeAlias = tuple[str, str, str]
 # Takes a kind and a name, and returns that object from the pod's namespace, or None if it does not exist.
 # Raises: NotKnownYet.
 ConfigLookup: TypeAlias = Callable[[str, str], Config | None]
-# The kind of object for each field of an update's `object`.
+# An update's `object` is a protobuf oneof. This maps the names of its fields to kinds.
 _KINDS: Final = {"config_map": CONFIG_MAP, "secret": SECRET}
 
 
@@ -137,7 +138,11 @@ class ConfigCache:
 
 
 def _trimmed_copy(config: Config) -> Config:
-    """Copies the fields that pods use. The original would keep its whole batch of updates in memory."""
+    """Copies the fields that pods use.
+
+    `config` itself is not cached, because a protobuf sub-message keeps the whole message from which it was
+    parsed in memory, here a batch of updates.
+    """
     copy: Config
     if isinstance(config, core.Secret):
         copy = core.Secret(data=config.data)

@@ -31,8 +31,9 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
-    # Each amount comes from `spec.resources`, or else is the largest sum over containers that run at the same
-    # time. `spec.overhead` is added. A resource has a limit only if the pod or every container limits it.
+    # A value in the pod's own `spec.resources` takes precedence. Otherwise it is the containers' total at its
+    # peak, since init containers run before the others. `spec.overhead` is added. `pod_limits` omits a
+    # resource that neither the pod itself nor every one of its containers limits.
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec, "requests")
     return ResourceLimits(
@@ -62,7 +63,7 @@ def oom_score(pod: core.Pod, container: core.Container, node_memory: int) -> int
         # A sidecar is not killed before the containers that it serves.
         requested = max(requested, min(map(_memory_request, pod.spec.containers)))
     if pod_level_request := amounts_of(pod.spec.resources.requests).get("memory", 0):
-        # The part of the pod-level request beyond the containers' requests is divided evenly among them.
+        # The pod may request more memory than its containers do. Each container gets a share of the surplus.
         spec = core.PodSpec(initContainers=pod.spec.initContainers, containers=pod.spec.containers)
         surplus = pod_level_request - pod_amounts(spec, "requests").get("memory", 0)
         requested += surplus // (len(spec.initContainers) + len(spec.containers))

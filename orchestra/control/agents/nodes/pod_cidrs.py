@@ -1,9 +1,9 @@
-"""Allocates each node's pod CIDRs from the cluster's pod CIDRs, when the node's agent registers.
+"""Allocates a node's pod CIDRs when its node agent (Orchestra's kubelet) registers with the control plane.
 
-This is the job of Kubernetes' node IPAM controller. A node's pod CIDR is called a "range" or a "block" here,
-and the cluster's is a "cluster range". The cluster ranges, one for each IP family, are in an annotation of
-the ServiceCIDR named "kubernetes", separated by commas. `hub.AgentHub`, the server for the agents' sessions,
-calls `PodCidrAllocator.assign`.
+This is the job of Kubernetes' node IPAM controller. A node's pod CIDR is called a "range" or a "block" here.
+It is cut from a "cluster range", of which there is one for each IP family. Unlike Kubernetes, Orchestra keeps
+the cluster ranges in the annotation POD_CIDRS of the default ServiceCIDR (named KUBERNETES), and doubles the
+size of one that is full. `hub.AgentHub`, the server that agents connect to, calls `PodCidrAllocator.assign`.
 
 A range is taken for as long as a Node has it in its spec, so no range can leak. Each range also has a key in
 the store, which prevents two concurrent writes from giving it to two Nodes. An assignment reads that key,
@@ -35,9 +35,14 @@ from orchestra.store.objects.reservations import NO_RESERVATIONS, Reservation, R
 
 log = get_logger("agents")
 
-# This key holds the range of each IP family that was assigned last. The search for a free one continues
-# there. The key of a single range is LAST_KEY, a slash, and the CIDR.
+# The value of this key lists the range of each IP family that was assigned last. The search for a free range
+# continues after it.
 LAST_KEY: Final = b"/registry/ranges/podcidrs"
+
+
+def _key_of(block: Network) -> bytes:
+    """Returns the key that is written whenever this range is assigned. Only its revision matters."""
+    return LAST_KEY + f"/{block}".encode()
 
 
 def _networks(texts: Iterable[str]) -> list[Network]:
@@ -109,18 +114,19 @@ class PodCidrAllocator:
 
         Raises: ApiError.
         """
-        # NETWORK_LABEL is PODS or VXLAN on a node whose pods have addresses of their own. VXLAN means that
-        # other nodes reach these pods only through a tunnel.
+        # Only a node whose pods get their own addresses needs ranges. Its label is PODS, or VXLAN if other
+        # nodes can reach these pods only through a tunnel.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
-        # Waits until the informer's cache has caught up with the store.
+        # `wait_revision` waits until the informer's cache has caught up with that revision of the store.
         await self._nodes.wait_revision(self._objects.store.revision)
         if register.name in self._ranges_by_node:
             return ""
         why = ""
         # The ranges that this call has marked as taken, until the informer shows them in the Node.
         held: list[Network] = []
-        # The ranges that the agent's pods use already, for example if its Node was deleted.
+        # The ranges that the agent's pods use already, for example if its Node was deleted. There is at most
+        # one for each IP family.
         preferred = _networks(register.pod_cidrs[: len(FAMILIES)])
 
         async def plan(node: core.Node) -> ReservationSet:
@@ -130,7 +136,7 @@ class PodCidrAllocator:
             while not node.spec.podCIDRs:
                 if why := await self._hold(held, preferred):
                     break
-                keys = [LAST_KEY + f"/{block}".encode() for block in held]
+                keys = [_key_of(block) for block in held]
                 found = [await self._store.get(key) for key in keys]
                 await self._nodes.wait_revision(self._objects.store.revision)
                 # `_taken` counts this call's own mark, so a count above 1 means that a Node has got the range
@@ -140,7 +146,7 @@ class PodCidrAllocator:
                     node.spec.podCIDRs[:] = map(str, held)
                     # A reservation sets its key, and fails the write unless the key still has this revision.
                     reservations = [
-                        Reservation(key, b"", revision=kv.mod_revision if kv else 0)
+                        Reservation(key, value=b"", revision=kv.mod_revision if kv else 0)
                         for key, kv in zip(keys, found, strict=True)
                     ]
                     return ReservationSet(
@@ -192,6 +198,7 @@ class PodCidrAllocator:
             default = self._cidrs.get("", KUBERNETES)
             if default is None:
                 return "the masters have not settled the cluster's pod range yet"
+            # The first range is not assigned while any node has an old agent.
             if self._old_agents and not self._ranges_by_node:
                 return (
                     f"node {min(self._old_agents)} has an agent of version 0.3.0, which cannot reach pod "
@@ -199,16 +206,19 @@ class PodCidrAllocator:
                 )
             ranges = ranges_of(default)
             for cluster_range in ranges.pods:
-                if (block := self._taken.first_free_of(cluster_range, preferred)) is None:
-                    if (block := self._taken.next_free(cluster_range, self._last.values())) is None:
+                block = self._taken.first_free_of(cluster_range, candidates=preferred)
+                if block is None:
+                    # This searches the whole cluster range, beginning after the range that was assigned last.
+                    block = self._taken.next_free(cluster_range, last=self._last.values())
+                    if block is None:
                         break
                     self._last[cluster_range.version] = block
                 self._taken.add(block)
                 held.append(block)
             else:
                 return ""
-            # The loop has stopped at a cluster range that is full. It may double in size for as long as it
-            # stays within one of `pod_limits`, the CIDRs in another annotation of the ServiceCIDR.
+            # `cluster_range` is full. `pod_limits` are the configured CIDRs that it must stay within: with
+            # the limit 10.0.0.0/14, 10.0.0.0/16 can become a /15 and then a /14. After that, `wider` is None.
             wider = doubled_range(cluster_range, ranges.pod_limits)
             obstacle = ""
             if wider is not None:

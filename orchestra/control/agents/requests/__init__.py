@@ -2,6 +2,6 @@
 
 `relays` connects a client to an agent (a node's daemon, like the kubelet) for logs, exec and port forwarding.
 `usage` asks agents for their pods' CPU and memory usage, and for the sockets on which the pods listen.
-Orchestra can scale an idle workload to zero replicas, and `service_use` prevents that while a client is
-connected to the workload's Service.
+Unlike Kubernetes, Orchestra can scale an idle workload to zero replicas. `service_use` serves an API stream
+that a client holds open to keep the pods behind a Service running.
 """

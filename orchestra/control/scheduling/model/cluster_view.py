@@ -8,8 +8,9 @@ A pod is represented by its "shape" (PodShape): the fields that affect schedulin
 bound to a node or assumed on one. An "owner" is the uid of a pod's controller.
 
 A `NodeView` is the state of one node. `NumberedNodes` gives each node a `number`, so that a set of nodes can
-be a bitmask, in which the node has its `bit`. `toggle_nodes(masks, key, bit)` is `masks[key] ^= bit`: it adds
-or removes a node. A `ChangeLog` lists the numbers of changed nodes, so that caches recompute only those.
+be stored as a bitmask; a node's `bit` is `1 << number`. `toggle_nodes(masks, key, bit)` adds the node to the
+set `masks[key]`, or removes it if it is there. A `ChangeLog` lists the numbers of changed nodes, so that a
+cache of per-node results can recompute only the results for those nodes.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -45,7 +46,8 @@ class ClusterView:
         self.openings = ChangeLog()
         # Increases with every change that may affect the result of a filter.
         self.version = 0
-        # By owner, then node name: the monotonic time in ns until which a failed pod lowers the node's score.
+        # The scheduler prefers nodes on which no pod of the same owner has failed recently. By owner, then
+        # node name, this has the monotonic time in ns at which the latest failure stops counting.
         self.failures: dict[str, dict[str, int]] = {}
         # A heap of (until_ns, node name, owner). It may have entries that a later failure has superseded.
         self._failure_expiries: list[tuple[int, str, str]] = []
@@ -68,17 +70,18 @@ class ClusterView:
         moving = self.pods_on(name).values() if changes_domains else ()
         if not is_new:
             for shape in moving:
-                self.count(view, shape, -1)
+                self.count(view, shape, sign=-1)
+        # `update` returns whether a field that filters read has changed.
         has_changed = self.node_index.update(view, node) or is_new
         if changes_domains:
             self.topology.domains_changed()
         elif view.taints != taints:
-            # A "partial" counter is a cached count of pods on only those nodes that some pod's constraints
-            # allow. With other taints, the constraints may allow other nodes, so the counter may never be
-            # requested again. Dropping it saves the work of keeping it current.
+            # Topology spread may count pods on only some nodes, such as those whose taints a pod tolerates.
+            # These "partial counters" are cached for each such set of nodes. New taints change the sets, so
+            # the cached counters are dropped rather than kept up to date for sets that are no longer used.
             self.topology.drop_partial_counters()
         for shape in moving:
-            self.count(view, shape, 1)
+            self.count(view, shape, sign=1)
         if has_changed:
             self._record_change(view, is_opening=True)
         return has_changed
@@ -90,7 +93,7 @@ class ClusterView:
             return False
         self.topology.domains_changed()
         for shape in self.pods_on(name).values():
-            self.count(view, shape, -1)
+            self.count(view, shape, sign=-1)
         toggle_nodes(self.nodes_by_free_percent, self._free_percent_of.pop(name), view.bit)
         self.node_index.remove(view)
         self.version += 1
@@ -112,7 +115,7 @@ class ClusterView:
         self._node_of[uid] = node
         self._pods.setdefault(node, {})[uid] = shape
         if (view := self.nodes.get(node)) is not None:
-            self.count(view, shape, 1)
+            self.count(view, shape, sign=1)
             self._record_change(view, is_opening=False)
         return released
 
@@ -125,16 +128,17 @@ class ClusterView:
         if not self._pods[node]:
             del self._pods[node]
         if (view := self.nodes.get(node)) is not None:
-            self.count(view, shape, -1)
+            self.count(view, shape, sign=-1)
             self._record_change(view, is_opening=True)
         return view is not None
 
     def count(self, node: NodeView, shape: PodShape, sign: int) -> None:
         """Adds a pod to the node's totals and the topology counts (sign 1), or subtracts it (sign -1).
 
-        Other classes may call this for a dry run, and must undo it afterwards. It does not log the change. So
-        during a dry run, checking one node (`SchedulingCycle.rejection_reason`) is correct, but choosing the
-        best node (`SchedulingCycle.choose`), which relies on caches, is not.
+        Other classes may call this for a dry run, such as "would the pod fit without that one?", and must
+        undo it afterwards. The change is not recorded in `changes`, so caches do not see it. During a dry
+        run, callers may therefore test a single node (`SchedulingCycle.rejection_reason`), but must not call
+        `SchedulingCycle.choose`, which reads the caches.
         """
         node.count_pod(shape, sign)
         self.topology.count(node, shape, sign)
@@ -144,15 +148,15 @@ class ClusterView:
         """Subtracts placed pods for the duration of a dry run. See `count`."""
         pods = list(pods)
         for node, shape in pods:
-            self.count(node, shape, -1)
+            self.count(node, shape, sign=-1)
         try:
             yield
         finally:
             for node, shape in pods:
-                self.count(node, shape, 1)
+                self.count(node, shape, sign=1)
 
     def record_failure(self, node: str, owner: str, until_ns: int) -> None:
-        """Records that a pod of the owner has failed on the node, for the score RecentFailures."""
+        """Records in `failures` that a pod of the owner has failed on the node."""
         if self.failures.get(owner, {}).get(node, 0) < until_ns:
             self.failures.setdefault(owner, {})[node] = until_ns
             heappush(self._failure_expiries, (until_ns, node, owner))

@@ -1,4 +1,4 @@
-"""Field documentation for the volume types of storage drivers.
+"""Field documentation for the volume types that need a storage driver, such as `iscsi`, `rbd` and `csi`.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
 (an API type) and then a field name. The field name "" describes the message itself. Manifests may use these
@@ -184,7 +184,8 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
         },
     ),
 }
-# The drivers that have a separate message in a PersistentVolume, with that message's additional fields.
+# For these drivers a PersistentVolume uses another type than a pod does, such as RBDPersistentVolumeSource
+# instead of RBDVolumeSource. Each value has the texts for the fields that only the former has.
 _PERSISTENT: Mapping[str, Mapping[str, str]] = {
     **{name: {} for name in ("cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos")},
     "azureFile": {"secretNamespace": "The secret's namespace. Default: the pod's."},
@@ -198,7 +199,7 @@ _PERSISTENT: Mapping[str, Mapping[str, str]] = {
     },
     "glusterfs": {"endpointsNamespace": "The namespace of the Endpoints. Default: the claim's."},
 }
-# The texts for the drivers' fields in a Volume and in a PersistentVolumeSpec.
+# The text for each field that selects a driver, such as `Volume.rbd` and `PersistentVolumeSpec.rbd`.
 _FIELDS = {
     name: f"{description} Orchestra's nodes cannot mount this type of volume."
     for name, (_, description, _) in _DRIVERS.items()

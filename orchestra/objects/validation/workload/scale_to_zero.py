@@ -53,7 +53,7 @@ def parse_idle_ns(text: str) -> int:
     return parse_duration_ns(f"{int(with_days[1]) * 24}h{with_days[2]}")
 
 
-def validate_sleeping(errors: FieldErrors, obj: ApiObject) -> None:
+def validate_scale_to_zero(errors: FieldErrors, obj: ApiObject) -> None:
     """Checks the annotations of a workload that can sleep, and adds each violation to `errors`."""
     annotations = obj.metadata.annotations
     # `parse_replicas` returns 0 for a text that is not a number.
@@ -79,7 +79,9 @@ def validate_sleeping(errors: FieldErrors, obj: ApiObject) -> None:
         errors.forbidden(path, f"falling asleep would delete the set's claims, because {policy} is Delete")
 
 
-def sleeping_warnings(obj: ApiObject, template: core.PodTemplateSpec | None = None) -> Iterator[Violation]:
+def scale_to_zero_warnings(
+    obj: ApiObject, template: core.PodTemplateSpec | None = None
+) -> Iterator[Violation]:
     """Warns of a SLEEP_AFTER annotation that is misspelled, or is in a place where it has no effect.
 
     Each warning has a field's path and a message. `template` is the object's pod template, if it has one.

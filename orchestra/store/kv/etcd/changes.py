@@ -1,8 +1,9 @@
 """Reads the changes of all keys from an external etcd cluster, and resumes when the watch stream breaks.
 
-When a cluster keeps its objects in etcd, `watch.py` serves the watches of Orchestra's key-value store from
-such streams. An `EtcdEndpoint` is one etcd member, with gRPC clients for its services `auth` and `watch`.
-Its `login` authenticates to etcd, and holds the resulting auth token.
+Orchestra can keep its objects in etcd instead of its embedded store. `watch.py` then gets the events for all
+watches from such streams. An `EtcdConnection` uses one etcd member (`EtcdEndpoint`) at a time, and its method
+`failed` makes it switch to the next. An endpoint has gRPC clients for etcd's services `auth` and `watch`, and
+a `login` object, which obtains and caches the etcd auth token.
 """
 
 import asyncio
@@ -30,8 +31,8 @@ class ChangeStream:
     """The events of all keys from `next_revision` on, for one reader.
 
     A broken gRPC call is resumed without gaps or duplicates, at another etcd member if there is one.
-    Cancelling a read loses no event. It buffers at most one response of etcd (about 1.5 MiB of values, plus
-    the values that they replaced) and one incomplete revision.
+    Cancelling a read loses no event. It buffers at most one incomplete revision and one response of etcd. A
+    response has about 1.5 MiB of new values, plus the previous value (`prev_kv`) of each changed key.
 
     on_header: called with the header of each response.
     """
@@ -104,7 +105,7 @@ class ChangeStream:
         endpoint = self._endpoint = await self._connection.reachable_endpoint()
         self._incomplete = []
         await endpoint.login.ensure_logged_in(endpoint.auth, OPEN_SECONDS)
-        # The generated stub's type describes grpcio's calls, not those of our own RPC layer.
+        # The stub is typed for grpcio, but at run time it returns Orchestra's own `Call`. Hence the `Any`.
         watch: Any = endpoint.watch.Watch
         # This metadata has the token, and makes the call fail if the member has no Raft leader.
         call: Call = watch(metadata=endpoint.login.metadata_requiring_leader)

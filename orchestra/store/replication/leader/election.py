@@ -1,11 +1,12 @@
-"""Elects the master that runs the scheduler and the controllers: the one whose member leads the Raft group.
+"""Elects the master (control plane server) that runs the scheduler and the controllers.
 
-A master is a control plane server. With the embedded store, which replaces an external etcd, each master runs
-one `Member` of a Raft group, and that member creates its election. `LeaderElection` and `LeaderTerm` are the
-interfaces that masters use with either type of store. Keys, comparisons and transactions follow etcd's API.
+With Orchestra's embedded store, which replaces an external etcd, each master contains one `Member` of a Raft
+group, and each member has a `MemberElection`. The elected master is the one that contains the Raft leader.
+`LeaderElection` and `LeaderTerm` are the interfaces that masters use with either type of store. Keys,
+comparisons and transactions follow etcd's API.
 
-A master joins the election by awaiting `MemberElection.won`. From then on, its member writes its name to
-LEADER_KEY whenever it becomes the Raft leader. All writes of that master's controllers have the precondition
+A master joins the election by awaiting `MemberElection.won`. From then on, it writes its name to LEADER_KEY
+whenever its member becomes the Raft leader. All writes of that master's controllers have the precondition
 ("guard") that the key still has the revision of that write. So the store refuses them as soon as the next
 leader has written its own name.
 
@@ -52,7 +53,7 @@ class ElectionMember(Protocol):
 
     @property
     def leading_term(self) -> int:
-        """The Raft term that this member leads, once it has applied all earlier entries; else 0."""
+        """The Raft term if this member is the leader and has applied all earlier terms' entries; else 0."""
         ...
 
     @property
@@ -69,7 +70,7 @@ class ElectionMember(Protocol):
         ...
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """Proposes an encoded command, in the current Raft term only. Raises: StoreUnavailable."""
+        """Proposes an encoded command, but does not resend it to a new leader. Raises: StoreUnavailable."""
         ...
 
 
@@ -103,13 +104,13 @@ class MemberElection:
     def __init__(
         self,
         member: ElectionMember,
-        watch: Callable[[asyncio.Task[None]], None],
+        supervise: Callable[[asyncio.Task[None]], None],
         rng: random.Random | None = None,
     ) -> None:
-        """Creates the election. It passes its background task to `watch`, which handles a crash of it."""
+        """Creates the election. `supervise` is given its background task, and reports if that crashes."""
         self._rng = rng
         self._member = member
-        self._watch = watch
+        self._supervise = supervise
         # This master's term while it is elected, and otherwise None.
         self._term: MemberTerm | None = None
         # LEADER_KEY as it was at the last `update`, and the master that it names.
@@ -137,7 +138,7 @@ class MemberElection:
         """
         if self._task is None and self._closed_reason is None:
             self._task = asyncio.create_task(self._campaign(), name="election")
-            self._watch(self._task)
+            self._supervise(self._task)
         while self._term is None:
             await self._wait_for_change()
         return self._term

@@ -1,6 +1,7 @@
-"""The writes, reads and other requests to the replicated store, while they wait for Raft.
+"""Holds the requests to Orchestra's etcd-like, Raft-replicated store while they wait for their results.
 
-Start at `replicated_log.py`, which the store calls. It queues writes in `proposals.py`, linearizable reads in
-`read_index.py`, and requests that only the Raft leader can answer in `leader_client.py`. The loop that drives
-Raft (`raft_loop/driver.py`) takes the requests from these queues, and completes them.
+Start at `replicated_log.py`, the entry point for all of them. It passes writes to `proposals.py`, and
+linearizable reads to `read_index.py`. `leader_client.py` sends the requests about key TTLs, membership and
+leadership transfer, which only the Raft leader can answer. The loop that drives Raft (`raft_loop/driver.py`)
+takes the waiting requests, and completes them.
 """

@@ -28,11 +28,12 @@ def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str,
         for pod in {process.pod for process in running}:
             by_group[pod] = list(cgroups.usage(pod))
         return by_group
-    # Without cgroups, a container's processes are recognized by a number (the "mark") that they inherit in
-    # the otherwise unused resource limit RLIMIT_LOCKS. It is derived from `tag`, the container's own number.
+    # Without cgroups, the spawner identifies a container's processes by a number that they all inherit, which
+    # it stores in the otherwise unused resource limit RLIMIT_LOCKS. `process.tag` is the container's unique
+    # number, and its "mark" is the form of that number that can be read back from the limit.
     containers = {process_tags.mark_of(process.tag): process.id for process in running}
     usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
-    # The pause process, PID 1 of a container's PID namespace, does not count as the container's.
+    # A container with its own PID namespace has an idle "pause" process as PID 1, which is not counted.
     pause_pids = {process.pause_pid for process in running}
     for pid, mark in process_tags.tagged_processes():
         if mark in containers and pid not in pause_pids:
