@@ -2,8 +2,8 @@
 
 This module handles what all netlink protocols share: message headers, attributes and errors. Its callers
 build the message bodies: `rtnetlink.py` for devices and routes, and the node agent for nftables, connection
-tracking and socket diagnostics. The library pyroute2 would add 12 MB to the agent, which sends only a dozen
-types of messages.
+tracking and socket diagnostics. The library pyroute2 is not used, because it would add 12 MB to the agent for
+only a dozen types of messages.
 
 A parameter named `kind` is the numeric type of a message or an attribute. Source: netlink(7).
 """
@@ -44,11 +44,11 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 # The sizes of one read, for replies and for notifications.
 _READ_BYTES: Final = 1 << 16
 _NOTIFICATION_BYTES: Final = 8192
-# The kernel queues all notifications of an nftables transaction at once, and even the agent's smallest rule
-# set causes more than the default buffer holds. After an overflow, the kernel drops all further notifications
-# until the socket is read. A large buffer takes memory only for the data that is queued in it.
+# The kernel queues all notifications of an nftables transaction at once. Those from loading the node agent's
+# nftables rules always overflow the default buffer, and the kernel then drops further notifications until the
+# socket is read. A large buffer takes memory only for the data that is queued in it.
 _NOTIFICATION_BUFFER_BYTES: Final = 16 << 20
-# The old form of SO_RCVTIMEO always takes two C longs, even on a 32-bit system whose time_t has 64 bits.
+# Linux has two numbers for SO_RCVTIMEO. This one takes two C longs on every system, whatever its time_t.
 _SO_RCVTIMEO_OLD: Final = 20
 # A read waits for 5 seconds and 0 microseconds.
 _REPLY_TIMEOUT: Final = struct.pack("@ll", 5, 0)
@@ -98,7 +98,7 @@ class Netlink:
 
     def __init__(self, protocol: int = ROUTE) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
-        # With `settimeout`, Python would poll before each request and each read.
+        # The kernel enforces the timeout. `settimeout` would cost an extra poll(2) for each send and receive.
         self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVTIMEO_OLD, _REPLY_TIMEOUT)
         # The sequence number of the current request. Late replies to earlier requests are skipped.
         self._sequence = 0
@@ -163,8 +163,8 @@ class Netlink:
         """
         self._sequence += 1
         kind, flags, body = requests[-1]
-        # One acknowledgement is enough: the kernel reports each failure before it acknowledges the last
-        # request.
+        # Only the last request asks for an acknowledgement. The kernel reports a failed request even without
+        # that flag, and before it acknowledges the last one.
         batch = (begin, *requests[:-1], (kind, flags | _NLM_F_ACK, body), end)
         self._socket.send(b"".join(self._message(*each) for each in batch))
         list(self._read_replies())
@@ -214,8 +214,8 @@ def notifications(
     """Subscribes to netlink multicast groups for the duration of a `with` block.
 
     `groups` is a bit mask. The running event loop calls `on_notification` with each datagram that passes
-    `bpf_filter`, and with b"" after the socket has overflowed and lost notifications. `make_socket` decides
-    in which network namespace the socket is opened.
+    `bpf_filter`, and with b"" after the socket has overflowed and lost notifications. To listen in another
+    network namespace, pass a `make_socket` that opens the socket there.
 
     The context manager yields a function that delivers all queued notifications immediately.
 

@@ -1,8 +1,8 @@
 """API discovery for gRPC clients: builds the response of the method `Kinds` of the service `Objects`.
 
-A `Resource` is one kind in one API version. A *view* is an additional version of a built-in kind that is
-converted from the stored one, such as HorizontalPodAutoscaler in autoscaling/v1. A resource's `stored` is the
-kind as the store keeps it, whose `number` is its value in the enum `api.Kind`, or 0 for a custom kind.
+A `Resource` is one kind in one API version. The store keeps each kind in a single version, which
+`Resource.stored` describes. A *view* is another version of a built-in kind, converted from the stored one,
+such as HorizontalPodAutoscaler in autoscaling/v1. A custom kind is defined by a CustomResourceDefinition.
 """
 
 from functools import partial
@@ -43,15 +43,16 @@ async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsR
     served = _served_kind_message(resource)
     if request.with_schema and not built_in:
         version = cast("CustomVersion", resource)
-        # "schemas" names a queue, whose jobs run one at a time.
-        served.schema = await compute_in_thread(partial(_schema_text, version), "schemas")
+        served.schema = await compute_in_thread(partial(_schema_text, version), queue_name="schemas")
     return api.KindsResponse(kinds=[served])
 
 
 def _schema_text(version: "CustomVersion") -> str:
     """Returns the OpenAPI schema of a custom kind's version, as JSON."""
-    # `props` is the version's `openAPIV3Schema`. The encoder lets other threads run during a large document.
-    return large_json.encoder()(schema_to_json(version.props()))
+    # `props()` returns the version's `openAPIV3Schema`. Unlike `json.dumps`, this encoder lets other threads
+    # run while it encodes a large document.
+    to_json_text = large_json.encoder()
+    return to_json_text(schema_to_json(version.props()))
 
 
 def _served_kind_message(resource: Resource) -> api.ServedKind:
@@ -66,10 +67,11 @@ def _served_kind_message(resource: Resource) -> api.ServedKind:
         resource=f"{resource.plural}.{resource.version}.{resource.group}"
         if resource.group
         else resource.plural,
+        # The kind's value in the enum `api.Kind`, or 0 for a custom kind.
         number=resource.stored.number,
     )
     if not resource.stored.is_built_in:
-        # An `isinstance` check would load the code for custom kinds in every master.
+        # An `isinstance` check would have to import `CustomVersion`, even in a cluster without custom kinds.
         version = cast("CustomVersion", resource)
         if version.has_status:
             served.subresources.append("status")

@@ -31,9 +31,9 @@ class ByteStream(Protocol):
 class Tunnel:
     """A `ByteStream` through an agent.
 
-    `outputs` are the agent's serialized StreamOutput messages. `outbox` is an in-memory pipe between tasks:
-    data that is put into it is sent, and ending it half-closes the connection. "The server" is the program at
-    the other side of the tunnel.
+    `outputs` are the agent's serialized StreamOutput messages. `outbox` buffers the bytes to send to "the
+    server", the program at the other side of the tunnel. Ending the outbox sends EOF to the server, whose
+    bytes can still be read.
     """
 
     def __init__(self, outputs: AsyncIterator[bytes], outbox: Pipe) -> None:
@@ -46,6 +46,7 @@ class Tunnel:
         while not self._has_ended:
             message = await anext(self._outputs, None)
             output = streams.StreamOutput.FromString(message or b"")
+            # `data_end` is the server's EOF.
             self._has_ended = message is None or output.data_end
             if output.data:
                 return output.data
@@ -104,7 +105,7 @@ class TlsTunnel:
 
     def certificates(self) -> list[bytes]:
         """Returns the server's certificate chain, leaf first, as PEM."""
-        # SSLObject has this method only from Python 3.13 on.
+        # The public `SSLObject.get_unverified_chain` needs Python 3.13, so this uses the private one.
         chain = self._tls._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
         return [each.public_bytes().encode() for each in chain or ()]
 
@@ -142,8 +143,7 @@ class TlsTunnel:
 
 @cache
 def _any_certificate() -> ssl.SSLContext:
-    # As in Kubernetes' proxy, a pod's certificate is not verified, because no known CA has signed it. The
-    # tunnel itself is authenticated up to the node.
+    # As in Kubernetes' proxy, a pod's certificate is not verified, because no known CA has signed it.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

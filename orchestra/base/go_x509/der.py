@@ -2,7 +2,7 @@
 
 Kubernetes is written in Go, and a webhook's certificate that works with it has to work here too. Lengths and
 numbers must have their shortest form. Although DER forbids it, a field may be present with its ASN.1 DEFAULT
-value. A caller may leave the last elements of a sequence unread.
+value. Extra elements at the end of a sequence are no error unless the caller checks for them.
 """
 
 import re
@@ -133,7 +133,7 @@ class DerReader:
         return bits, padding
 
     def read_aligned_bits(self) -> bytes:
-        """Reads a BIT STRING that holds a key or a signature, and moves its padding to the front."""
+        """Reads a BIT STRING, and shifts its unused bits out to the right, as Go's `RightAlign` does."""
         bits, padding = self.read_bits()
         return (int.from_bytes(bits) >> padding).to_bytes(len(bits))
 
@@ -151,7 +151,7 @@ class DerReader:
             if not byte & 0x80:
                 numbers.append(number)
                 number = 0
-        # The first number holds two components.
+        # The first two components X.Y are encoded as the one number 40 * X + Y, where X is at most 2.
         first = min(numbers[0] // 40, 2)
         return ".".join(map(str, (first, numbers[0] - 40 * first, *numbers[1:])))
 
@@ -169,7 +169,8 @@ class DerReader:
             if found[7]:
                 offset = timedelta(hours=int(found[8]), minutes=int(found[9]))
                 zone = timezone(offset if found[7] == b"+" else -offset)
-            # Go accepts the year 0, but `datetime` does not. Use the year 4, which also has a February 29.
+            # Go accepts the year 0, but `datetime` does not. The year 4 replaces it: both are leap years, so
+            # the same dates are valid, and both are long past.
             return datetime(year or 4, month, day, hour, minute, second, tzinfo=zone)
         except ValueError:
             raise self.malformed() from None

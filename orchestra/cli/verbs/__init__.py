@@ -1,8 +1,9 @@
 """The verbs of the `orchestra` command line: its top-level commands, such as `get` and `apply`.
 
-Each verb has a module, which lists its commands in COMMANDS. `cli/main.py` maps verbs to modules, and imports
-a module only when its verb is typed. A large verb has further modules, such as `create_job.py`. No module
-uses the private names of another. Start reading with `taint.py`, which is short and typical.
+Each verb has a module, whose tuple COMMANDS declares the verb with its flags and subcommands. `cli/main.py`
+maps verbs to modules, and imports a module only when its verb is typed. A large verb has further modules,
+such as `create_job.py`. No module uses the private names of another. Start reading with `taint.py`, which is
+short and typical.
 
 A command's function takes a `Session` (`cli/session.py`), which holds the parsed command line, the API client
 and the output streams. It returns the exit code, or raises an error that `cli/main.py` prints. Many imports

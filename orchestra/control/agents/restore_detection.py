@@ -4,9 +4,9 @@ A restored store gets a new cluster id. Each new leader (the master that runs th
 `last_restore_ns`, which compares the current cluster id with the id recorded under a key in the store. If
 they differ, it marks all pods as not ready until their nodes report them again.
 
-Agents (the node daemons) that connect shortly afterwards are notified of the restore. The restored store may
-lack the pods that now serve a Service. So for a grace period, a notified agent keeps such pods running, and
-keeps using the EndpointSlices that it had before the restore.
+Node agents that connect to the leader shortly afterwards are notified of the restore. Pods that were created
+after the backup are missing from the restored store, but may be serving a Service. So for a grace period, a
+notified agent keeps them running, and keeps using the EndpointSlices that it had before the restore.
 """
 
 import asyncio
@@ -48,7 +48,8 @@ _PODS_PER_BATCH: Final = 256
 def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
     """Returns the encoded update that notifies an agent of a recent restore, or nothing if there was none.
 
-    The result has at most one entry, under the fixed key "restored". Both arguments are wall times.
+    The result is empty or {"restored": update}, because an agent's send queue takes each update with a key.
+    Both arguments are wall times.
     """
     if restored_ns is None:
         return {}
@@ -63,9 +64,9 @@ def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, byte
 async def last_restore_ns(
     objects: ObjectStore, informers: Informers, guards: Sequence[Compare], cluster: str
 ) -> int | None:
-    """Returns the wall time of the last restore, or None. Call it before any agent is served.
+    """Returns the wall time of the last restore, or None. Call it before accepting connections from agents.
 
-    The first leader of a restored store marks all pods as not ready, until their nodes report otherwise.
+    If it detects a new restore, it marks all pods as not ready.
     `guards` are transaction conditions that hold only while this master leads. `cluster` is the cluster's id.
     Raises: ApiError, StoreUnavailable.
     """
@@ -84,8 +85,8 @@ async def last_restore_ns(
             await _mark_pods_not_ready(objects, informers)
         restored_ns = objects.clock.wall_ns()
     put = Put(_KEY, f"{cluster} {restored_ns or ''}".encode())
-    # If the store is out of space, the id is not recorded, but agents must still be served. The next leader
-    # then repeats the steps above.
+    # If the store is out of space, the leader must still start. The old id stays recorded, so the next leader
+    # detects the same restore again.
     with contextlib.suppress(NoSpace):
         if not (await objects.store.txn(Txn(guards, [put]))).succeeded:
             raise StoreUnavailable("another master leads")
@@ -141,6 +142,7 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
         changed.set()
 
     # This calls `slice_changed` for each cached EndpointSlice before it returns, and later for each change.
+    # "In slices" means time slices: other tasks can run between the calls.
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
     try:
         with contextlib.suppress(TimeoutError):

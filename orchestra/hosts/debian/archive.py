@@ -3,8 +3,8 @@
 Debian signs the file InRelease, which has the hash of each package index, which has the hash of each package.
 So a mirror need not be trusted. `haproxy.py` uses this module to get HAProxy for machines that lack it.
 
-The parameter `workspace` provides a download cache, a scratch folder, and a callback for messages to the
-user.
+The parameter `workspace` provides a download cache (`cache_path`, `add_to_cache`), paths for temporary files
+(`new_path`), and a way to show a message to the user (`report`).
 """
 
 import asyncio
@@ -59,6 +59,7 @@ class DebianArchive:
             self.url + suffix: await self._package_index(self.url + suffix, _SUITE + suffix, arch, workspace)
             for suffix in ("", "-security")
         }
+        # `with_libraries` looks the names up in the indexes, and follows their dependencies on libraries.
         return await asyncio.to_thread(packages.with_libraries, names, indexes)
 
     async def _package_index(self, url: str, suite: str, arch: str, workspace: BuildWorkspace) -> bytes:
@@ -91,7 +92,7 @@ async def download(urls: Sequence[str], size: int, sha256: str, workspace: Build
 
     Raises: OrchestraError, OSError.
     """
-    cached = workspace.cache_path("debian", sha256)
+    cached = workspace.cache_path(kind="debian", key=sha256)
     failures = []
     with contextlib.suppress(FileNotFoundError):
         content = cached.read_bytes()

@@ -1,8 +1,8 @@
 """The HTTP front end of the image registry that the masters (the control plane servers) run.
 
-`service.py` loads this module with the first request. `RegistryServer` passes each request through the
-master's access control (the gate), runs its handler from `routes.py`, and turns errors into the JSON format
-of the OCI distribution specification.
+`service.py` loads this module with the first request. `RegistryServer` has each request authenticated and
+authorized by the master's `gate`, runs its handler from `routes.py`, and turns errors into the JSON format of
+the OCI distribution specification.
 """
 
 import errno
@@ -58,20 +58,23 @@ class RegistryServer:
         self._requests = 0
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
-        """Returns the response to a request, also for an error. None means that it has been streamed."""
+        """Returns the response to a request, or None if the handler has already streamed the response."""
         try:
             self._refuse_browsers(request)
             # Why this master cannot serve now, or "" if it can.
             problem = self._service.unavailable_reason()
-            # HAS_OTHER_MASTERS is the (name, value) of a header by which a client states that it can try
-            # other masters. Its request is refused at once while this master is cut off from the others.
-            if problem and request.header(HAS_OTHER_MASTERS[0]):
+            # A client sends this header if it can retry with another master. Without it, the request goes on.
+            header_name, _ = HAS_OTHER_MASTERS
+            if problem and request.header(header_name):
                 raise Unavailable(problem)
             registry_request = RegistryRequest(self._service, request)
             # Before `_answer` runs, the gate authenticates the caller, and checks that it has the RBAC
             # permissions that the request needs (`rights`).
             reply = await WebContext(request).run_guarded(
-                self._service.gate, lambda _: registry_request.rights, self._answer, registry_request
+                self._service.gate,
+                access_rule=lambda _: registry_request.rights,
+                handler=self._answer,
+                argument=registry_request,
             )
         except ApiError as error:
             reply = _reply_of(error)
@@ -90,7 +93,7 @@ class RegistryServer:
     async def _answer(self, registry_request: RegistryRequest, context: Context) -> HttpResponse | None:
         if self._requests >= _REQUESTS_MAX:
             raise Unavailable("this master has too many requests for images: try again")
-        # The request counts against the authenticated caller's limit of open streams, until `release`.
+        # Each user may have a limited number of watches and other long requests open. This counts as one.
         release = CALLER.get().count_stream()
         self._requests += 1
         try:
@@ -103,9 +106,9 @@ class RegistryServer:
         except OSError as error:
             log.warning("cannot use the disk for images", why=error)
             status = 507 if error.errno == errno.ENOSPC else 500
-            # `pieces` replicates image files between the masters, and `master` is this master's name.
+            master_name = self._service.pieces.master
             raise RegistryApiError(
-                status, "UNKNOWN", f"the disk of master {self._service.pieces.master}: {error.strerror}"
+                status, "UNKNOWN", f"the disk of master {master_name}: {error.strerror}"
             ) from error
         finally:
             self._requests -= 1
@@ -114,15 +117,15 @@ class RegistryServer:
     def _refuse_browsers(self, request: HttpRequest) -> None:
         """Refuses requests from web browsers.
 
-        A program on this machine that runs as the master's Unix user needs no credentials. A browser can be
-        such a program, and any web page can make it send requests. A page whose own name resolves to this
-        machine (DNS rebinding) sends no Origin with a GET, but it sends that name as Host.
+        The master accepts requests without credentials from local programs that run as its own Unix user. If
+        a browser is such a program, any web page could use that access. With DNS rebinding, a page sends no
+        Origin header with a GET, but its own domain name is in the Host header. So that is checked too.
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
-        # `request.origin` describes the client's connection, and is not the header Origin. `is_secure` is
-        # False in a cluster without access control, where callers without credentials may do everything.
-        if request.origin.has_tls or not self._service.gate.keys.is_secure:
+        # `request.origin` describes the client's connection, and is not the header Origin.
+        has_access_control = self._service.gate.keys.is_secure
+        if request.origin.has_tls or not has_access_control:
             return
         try:
             address = urlsplit(f"//{request.header('host')}")

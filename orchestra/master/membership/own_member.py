@@ -1,9 +1,11 @@
 """Maintains this master's own entry in the member list of the Raft group.
 
-`embedded_backend.py`, which starts the master's built-in store, runs three tasks from here: `publish` updates
-the master's addresses, `promote` turns it from a learner into a voter after a join, and `watch_removal`
-notices that it has been removed. Hello is the RPC that asks another master for its identity and its list of
-members. A *peer address* is where the other masters reach a member's Raft port.
+A master is a control plane server. `embedded_backend.py`, which starts its built-in store, runs three tasks
+from here: `publish` updates the master's addresses, `promote` turns it from a learner into a voter after a
+join, and `watch_removal` notices that it has been removed.
+
+`ask_hello` calls the RPC Hello, which asks a master for its identity and its list of members. A *peer
+address* is where the other masters reach a member's Raft port.
 """
 
 import asyncio
@@ -49,7 +51,7 @@ class OwnMember:
     async def publish(self, api_address: str, etcd_address: str) -> None:
         """Writes this master's addresses to the membership, and retries until that is done.
 
-        `etcd_address` is where this master serves etcd's API, or "" if it does not.
+        `etcd_address` is where this master serves its etcd-compatible API, or "" if it does not.
         """
         # The master's own peer address, according to its settings. It is "" if Raft listens on no port.
         peer = self._settings.peer_advertise
@@ -74,8 +76,8 @@ class OwnMember:
     async def _take_over_address(self, peer: str) -> None:
         """Removes a peer address from another member's entry, if dialing it reaches this master.
 
-        DHCP may have swapped the addresses of two machines. The other master publishes its new address when
-        it starts.
+        This happens if DHCP has given this machine an address that another master had before. That master
+        publishes its own new address when it starts.
         """
         # The result has, for each address that was asked, the answer or an ApiError.
         answer = (await self._ask_hello([peer], cluster=self._member.cluster_id))[peer]
@@ -131,7 +133,7 @@ class OwnMember:
                     await self._check_removed()
         except StoreUnavailable as error:
             log.debug("the store has closed", why=error)
-            # This raises the error that made the store close.
+            # `failed` waits until the store fails, and raises the cause, such as a disk error.
             await self._member.failed()
 
     async def _check_removed(self) -> None:
@@ -143,8 +145,8 @@ class OwnMember:
             [at for addresses in others for at in addresses], cluster=member.cluster_id
         )
         for answer in answers.values():
-            # `member` is the id of the master that answers, and `leader` that of the Raft leader that it
-            # knows, or 0. `configuration` is its list of members.
+            # Only the leader's own answer counts. `answer.member` is the id of the master that answers, and
+            # `answer.leader` that of the leader that it knows, or 0. `configuration` is its list of members.
             if isinstance(answer, ApiError) or not answer.leader or answer.leader != answer.member:
                 continue
             if own not in configuration_from_wire(answer.configuration).all_members:

@@ -1,4 +1,4 @@
-"""What the API does with an object of any kind: defaulting, validation, updates, deletion and `explain`.
+"""Code for API objects of any kind: defaulting, validation, updates, deletion and `orchestra explain`.
 
 These modules take what is specific to a kind from its strategy, the kind's module in
 `orchestra.objects.strategies`. So they import the strategies, and no strategy may import them. Start with

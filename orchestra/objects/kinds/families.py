@@ -1,7 +1,7 @@
 """Types for code that treats the objects of several kinds alike.
 
-With a union, a field can be used only if every member has it; `isinstance` selects a member. The two
-protocols are for code that handles all kinds and does not depend on what is in a spec or a status.
+A union lets code use the fields that all of its kinds have. The two protocols are for code that handles any
+kind, and does not depend on what is in a spec or a status.
 
 Only type checkers see these definitions. At run time each name is `Any`, so that this module loads none of
 the generated protobuf modules.
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds import ApiObject
     from orchestra.pb import admissionregistration, apiextensions, apiregistration, apps, batch, core, rbac
 
-    # A ReplicaSet or its predecessor, whose `spec.selector` is a plain map of labels.
+    # Their `spec.selector` differs: that of a ReplicationController is a plain map of labels.
     ReplicaSetLike: TypeAlias = apps.ReplicaSet | core.ReplicationController
     # The built-in kinds with `spec.replicas` and the subresource `scale`.
     ScalableObject: TypeAlias = ReplicaSetLike | apps.Deployment | apps.StatefulSet

@@ -37,7 +37,7 @@ _SUBJECT_FIELDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User":
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The strategy for FlowSchemas."""
 
-    # The fields of `metadata` that a REST write of the `status` subresource may also change: none.
+    # A write of the `status` subresource through Kubernetes' REST API changes no field of `metadata`.
     metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS
@@ -73,8 +73,8 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         for path, rule in with_paths("spec.rules", spec.rules):
             _validate_rule(errors, rule, path)
         name = obj.metadata.name
-        # The mandatory FlowSchemas, `exempt` and `catch-all`, must keep their built-in spec. `same` compares
-        # as Kubernetes does, for which most zero values equal an unset field.
+        # The mandatory FlowSchemas, `exempt` and `catch-all`, must keep their built-in spec. Unlike `==`,
+        # `same` treats a zero value such as "" as unset, wherever Kubernetes does.
         if name in MANDATORY and not same(spec, DEFAULT_FLOW_SCHEMAS[name].spec):
             errors.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
 
@@ -105,21 +105,22 @@ def _validate_rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubject
     check_not_empty(errors, path, rule.resourceRules or rule.nonResourceRules, detail)
     for item_path, resource_rule in with_paths(f"{path}.resourceRules", rule.resourceRules):
         _validate_verbs(errors, resource_rule.verbs, f"{item_path}.verbs")
-        check_wildcard_list(errors, f"{item_path}.apiGroups", resource_rule.apiGroups, "api groups")
-        check_wildcard_list(errors, f"{item_path}.resources", resource_rule.resources, "resources")
+        check_wildcard_list(errors, f"{item_path}.apiGroups", resource_rule.apiGroups, what="api groups")
+        check_wildcard_list(errors, f"{item_path}.resources", resource_rule.resources, what="resources")
         detail = "resource rules that are not cluster scoped must supply at least one namespace"
         if (resource_rule.namespaces or not resource_rule.clusterScope) and check_wildcard_list(
-            errors, f"{item_path}.namespaces", resource_rule.namespaces, "namespaces", detail
+            errors, f"{item_path}.namespaces", resource_rule.namespaces, what="namespaces", detail=detail
         ):
             for name_path, name in with_paths(f"{item_path}.namespaces", resource_rule.namespaces):
-                # As in Kubernetes, REST clients get this error at `namespace`, not at `namespaces[i]`.
+                # Kubernetes reports this error at the path `namespace`, not `namespaces[i]`. Clients of the
+                # Kubernetes-compatible API get that path too.
                 errors.with_kubernetes_path(name_path, f"{item_path}.namespace").check(
                     name_path, name, names.dns_label
                 )
     for item_path, url_rule in with_paths(f"{path}.nonResourceRules", rule.nonResourceRules):
         _validate_verbs(errors, url_rule.verbs, f"{item_path}.verbs")
         if check_wildcard_list(
-            errors, f"{item_path}.nonResourceURLs", url_rule.nonResourceURLs, "non-resource URLs"
+            errors, f"{item_path}.nonResourceURLs", url_rule.nonResourceURLs, what="non-resource URLs"
         ):
             for url_path, url in with_paths(f"{item_path}.nonResourceURLs", url_rule.nonResourceURLs):
                 errors.check(url_path, url, _url_problem)
@@ -145,7 +146,7 @@ def _validate_subject(errors: FieldErrors, subject: Any, path: str) -> None:
 
 
 def _validate_verbs(errors: FieldErrors, verbs: Sequence[str], path: str) -> None:
-    if check_wildcard_list(errors, path, verbs, "verbs", "verbs must contain at least one value"):
+    if check_wildcard_list(errors, path, verbs, what="verbs", detail="verbs must contain at least one value"):
         for verb in verbs:
             check_supported(errors, path, verb, _VERBS)
 

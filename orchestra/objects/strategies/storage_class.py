@@ -1,11 +1,11 @@
 """The API strategy for StorageClass: its rules for writes, and how it is printed.
 
 A StorageClass describes how volumes are provisioned. PersistentVolumeClaims select one by name. The base
-class in `strategy.py` documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
+class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects. Syntax checks
-return an error message, or None if the text is valid.
+A violation that is added to `errors.lenient` is an error in the Kubernetes-compatible REST API. In
+Orchestra's own gRPC API it is only a warning, to stay compatible with release 0.4.0, which accepted such
+objects.
 """
 
 from collections.abc import Iterator, Sequence
@@ -47,7 +47,7 @@ _BINDING_MODES = ("Immediate", "WaitForFirstConsumer")
 
 
 class StorageClassStrategy(Strategy[storage.StorageClass]):
-    """The strategy for StorageClasses. The settings with which volumes were provisioned are immutable."""
+    """The strategy for StorageClasses."""
 
     columns = ("NAME", "PROVISIONER", "RECLAIMPOLICY", "VOLUMEBINDINGMODE", "ALLOWVOLUMEEXPANSION", "AGE")
     docs = DOCS
@@ -59,12 +59,13 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
     def validate_before_defaults(
         self, errors: FieldErrors, obj: storage.StorageClass, old: storage.StorageClass | None
     ) -> None:
-        # An explicit "" is an error, while an unset field gets the default. The path "" is the object itself.
-        errors.not_empty_if_set("", obj, "volumeBindingMode")
+        # An explicit "" is an error, while an unset field gets the default.
+        errors.not_empty_if_set(path="", message=obj, field="volumeBindingMode")
 
     def validate(self, errors: FieldErrors, obj: storage.StorageClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
+        # `qualified_name` returns an error message, or None if the text is valid.
         errors.check_required("provisioner", obj.provisioner, lambda text: names.qualified_name(text.lower()))
         validate_parameters(errors, obj.parameters)
         # PROVISIONER is Orchestra's built-in provisioner. Its parameter FOLDER_PARAMETER is the directory on
@@ -72,8 +73,9 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
-        # This annotation selects how the size of a claim is checked against the free space on a node's disk.
-        # `space_rule` returns its value or the default, and SPACE_RULES has the valid values.
+        # With this annotation of Orchestra's, a claim must fit into a disk's free space ("measured"), also
+        # reserves its full size ("reserved"), or is "unchecked". `space_rule` returns the value or its
+        # default.
         errors.one_of(
             f"metadata.annotations[{SPACE_ANNOTATION}]", space_rule(obj), SPACE_RULES, optional=False
         )

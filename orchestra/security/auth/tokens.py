@@ -1,12 +1,12 @@
-"""Formats and parses Orchestra's bearer tokens and join strings, for masters, agents and the command line.
+"""Formats and parses Orchestra's bearer tokens and join strings.
 
     token         ID.SECRET
     join string   orc1.ID.SECRET.PIN@HOST:PORT,HOST:PORT
 
 A join string is what a user gives to a new machine so that it can join the cluster. It has a token, a pin and
-the masters' addresses. The pin is the public key of the cluster's certificate authority, with which the
-machine verifies the masters. The ID, the secret and the pin are lower-case base32, so that no shell or chat
-program alters them.
+the addresses of the masters (the control plane servers). The pin is the public key of the cluster's
+certificate authority, with which the machine verifies the masters. The ID, the secret and the pin are
+lower-case base32, so that no shell or chat program alters them.
 """
 
 import base64
@@ -90,6 +90,7 @@ def parse_join_string(text: str) -> JoinString:
     masters = tuple(match["masters"].split(",")) if match and match["masters"] else ()
     if match is not None and all(map(_ADDRESS.fullmatch, masters)):
         pin = base64.b32decode(match["pin"].upper() + "===")
+        # Decoding ignores the last character's unused bit, so encode again to detect a typo there.
         if _base32(pin) == match["pin"]:
             return JoinString(match["token"], pin, masters)
     raise UsageError(

@@ -1,16 +1,21 @@
 """Chooses the addresses and ports on which the ingress proxy listens, without taking any from other programs.
 
-A *front* (`Front` in `routes_v1.proto`) is a listener of the proxy, for Ingresses or for a Gateway. Its
-`port` is the port that clients call. If a Gateway's Service forwards that traffic to another port of the
-node, that is the front's `target_port`, and the proxy must listen exactly there. Any other front prefers its
-`port`. It moves to a substitute, such as 8080 for 80, if the agent may not bind that port or another front
-has it. If a pod or another program has the port, the front waits for it, except in a local cluster.
-`listening.py` calls this module, in the node's daemon (the agent). An `Address` is a pair (host, port).
+The ingress proxy is the HTTP proxy that the node agent runs for Ingresses and Gateways. `listening.py` calls
+this module. An `Address` is a pair (host, port).
 
-The nodes of a local cluster (`orchestra up`) share a machine, each on its own loopback address, but browsers
-look for NAME.localhost at 127.0.0.1 and ::1. So one of the nodes also listens on those two addresses, and a
-front moves to a substitute if its port is taken there. The agents decide which node that is with locks:
-abstract Unix sockets, which the kernel releases when their process exits.
+A *front* (`Front` in `routes_v1.proto`) is a listener of the proxy. Its `port` is the port that clients call.
+If clients reach it through a Gateway's Service, the proxy must listen exactly on the front's `target_port`,
+to which that Service forwards. A front without a `target_port` prefers its `port`:
+
+- If the agent lacks the privilege to bind that port, or another front has it, the front moves to a substitute
+  port, such as 8080 for 80.
+- If a pod or another program has that port, the front is not served until the port is free. In a local
+  cluster it moves to a substitute instead.
+
+The nodes of a local cluster (`orchestra up`) share a machine, each on its own loopback address. Browsers
+resolve NAME.localhost to 127.0.0.1 and ::1, so one of the nodes also listens on those two addresses. If the
+port is taken there, the front moves to a substitute too. The agents decide which node listens there with
+locks: abstract Unix sockets, which the kernel releases when their process exits.
 """
 
 import contextlib
@@ -79,19 +84,20 @@ class PortChooser:
         # last seen there.
         self._used_by_others: dict[Address, tuple[str, float]] = {}
         # The ports that another local cluster on this machine was seen to serve on localhost. A front that
-        # has moved to a substitute does not try such a port again, as that cluster may need it again later.
+        # has a substitute does not move back to such a port even when it is free, because that cluster may
+        # need it again.
         self._other_clusters_ports: set[int] = set()
         # For each port that this node serves on localhost, the sockets that lock it.
         self._localhost_locks: dict[int, list[socket.socket]] = {}
-        # When the proxy last listened on each address. It closes a socket only a moment after a change, and
-        # must not be mistaken for another program meanwhile.
+        # When the proxy last listened on each address. The proxy closes a socket a moment after it is told
+        # to, and meanwhile that socket must not be mistaken for another program's.
         self._recently_bound: dict[Address, float] = {}
         # The remaining fields are valid during one call of `choose`.
         self._address = ""
         # The addresses on which the proxy listens now.
         self._bound: set[Address] = set()
         self._host_ports: Mapping[int, str] = {}
-        # Maps each port that has been assigned so far to the `port` of its front.
+        # Maps each port of the node that has been assigned so far to the port that clients call: {8080: 80}.
         self._used: dict[int, int] = {}
 
     def preferred_port(self, front: routes.Front) -> int:
@@ -112,7 +118,7 @@ class PortChooser:
         address: the node's IP address.
         host_ports: the name of the pod that uses each hostPort.
         before: the previous assignment.
-        is_bound: whether a proxy currently listens as `before` says.
+        is_bound: whether the proxy is listening on the addresses in `before` now.
         """
         self._address = address
         self._bound = {each for addresses in before.listening.values() for each in addresses if is_bound}
@@ -159,7 +165,7 @@ class PortChooser:
         is_movable = not front.target_port and front.port not in self._port_overrides
         first = preferred + _SUBSTITUTE_OFFSET if preferred < _PRIVILEGED else preferred + 1
         substitutes = range(first, min(first + _SUBSTITUTES_MAX, 1 << 16)) if is_movable else ()
-        # Clients already know a substitute port, so it stays open when the preferred port becomes free.
+        # A front keeps its substitute port even after it gets the preferred one, as clients may still use it.
         kept = [port for port in dict.fromkeys(port for _, port in before) if port in substitutes]
         try:
             if kept and preferred in self._other_clusters_ports:
@@ -188,7 +194,7 @@ class PortChooser:
         if port in self._host_ports:
             raise _PortUnavailable(f"pod {self._host_ports[port]} has it as a hostPort")
         if port in self._used:
-            # Another front has this port of the node. The message names the port that its clients call.
+            # For example, 8080 "stands for port 80" if it is the substitute of a front whose `port` is 80.
             raise _PortUnavailable(f"it stands for port {self._used[port]}", is_lasting=True)
         is_local = ip_address(self._address).is_loopback
         hosts = (self._address,) if front.target_port or is_local else WILDCARD_ADDRESSES
@@ -280,7 +286,7 @@ def _try_lock(name: str) -> socket.socket | None:
 def _machine_wide_lock() -> Iterator[None]:
     """Lets the agents of a machine choose their ports one at a time. It waits at most a second."""
     for _ in range(_LOCK_TRIES):
-        # Agents of all versions must use this same name for the lock.
+        # "turn" is only the lock's name. Do not change it: agents of other versions take the same lock.
         if lock := _try_lock("turn"):
             break
         time.sleep(_LOCK_PAUSE_S)

@@ -8,12 +8,13 @@ I/O.
 The rules are fixed: policies and pods change only the elements. The first packet of a connection takes the
 same look-ups however many policies there are:
 
-1. The remote address is mapped to *classes*. A class is a number for a group of addresses that policies treat
-   alike. The map `members` groups pods that the same selectors match, and `ranges` groups addresses that the
-   same ipBlocks match. Every address also has ANY_CLASS. Steps 2 and 3 are tried for each class.
-2. The map `ingress` or `egress` leads from the class and the pod's network device to the number of a set of
-   ports.
-3. The set `ports`, and those such as `tcp_ranges`, tell whether that set of ports has the packet's port.
+1. The remote address is mapped to up to three *classes*. A class is a number for a group of addresses that
+   policies treat alike. The map `members` gives one class to pods that the same selectors match, and `ranges`
+   gives one to addresses that the same ipBlocks match. Every address also has ANY_CLASS.
+2. For each class, the map `ingress` or `egress` is searched with the key (class, the local pod's network
+   device). The value is a number that identifies a set of allowed ports.
+3. The packet is allowed if that number and its destination port are in the nftables set `ports` (single
+   ports) or in one such as `tcp_ranges` (port ranges).
 
 nftables has no variables, so the packet's priority field (of the type `classid`) carries each number to the
 next look-up. A look-up that finds nothing leaves the field unchanged. That is harmless, because no class has
@@ -70,10 +71,10 @@ def number_key(number: int) -> bytes:
 
 
 def ports_number(count: int) -> int:
-    """Returns the number that identifies a set of ports, given a counter value from 0 to 65,535.
+    """Returns the number that identifies the `count`-th set of ports. `count` is at most 65,535.
 
-    The number reads the same in both byte orders, because versions of nft differ in the byte order with which
-    they look the packet's priority field up in a set such as `tcp_ranges`.
+    Its four bytes are a palindrome, such as 01 02 02 01, so byte order does not matter. Versions of nft use
+    different byte orders when they look the packet's priority field up in a set such as `tcp_ranges`.
     """
     half = count.to_bytes(2, "big")
     return int.from_bytes(half + half[::-1], "big")
@@ -125,12 +126,12 @@ def empty_table(name: str, layout: NetworkLayout) -> str:
     parts = (
         _sets(),
         _entry_chains(layout),
-        _policy_chains(INGRESS, INGRESS, "th dport", "passed"),
+        _policy_chains(chain=INGRESS, direction=INGRESS, port="th dport", onward="passed"),
         # A packet that its source may send must still pass the ingress check of a destination on this node.
-        _policy_chains(EGRESS, EGRESS, "th dport", "arriving"),
+        _policy_chains(chain=EGRESS, direction=EGRESS, port="th dport", onward="arriving"),
         # The node's DNS server is reached by DNAT to another port, so egress is checked against the original
         # port.
-        _policy_chains("dns", EGRESS, "ct original proto-dst", "passed"),
+        _policy_chains(chain="dns", direction=EGRESS, port="ct original proto-dst", onward="passed"),
     )
     return f"table inet {name} {{{''.join(parts)}}}"
 
@@ -142,9 +143,9 @@ def _lines(*lines: str) -> str:
 def _sets() -> str:
     """Returns the nft text that declares all sets and maps.
 
-    The "sets of drops", such as `egress_dropped4`, count the packets that policies have denied. `ended4` and
-    `ended6` briefly list the open connections that the node agent has cut because a policy change forbids
-    them.
+    The "sets of drops", such as `egress_dropped4`, count the packets that policies have denied. When a policy
+    change forbids an open connection, the node agent deletes it from conntrack. For UDP and SCTP, it also
+    lists the connection in `ended4` or `ended6` for a few seconds, so that the server's replies are dropped.
     """
     text = """
     set ports { type classid . inet_proto . inet_service; }
@@ -165,7 +166,7 @@ def _sets() -> str:
         """
     for version in VERSIONS:
         address = f"ipv{version}_addr"
-        # These sets count the dropped packets by pod, remote address, protocol and port, for Events.
+        # A set of drops has a counter for each pod, remote address, protocol and port, to report in Events.
         dropped = f"{{ type ifname . {address} . inet_proto . inet_service; flags dynamic; size 4096; }}"
         text += f"""
         map members{version} {{ type {address} : classid; }}
@@ -179,11 +180,11 @@ def _sets() -> str:
 
 
 def _from_proxy(family: FamilyRanges) -> str:
-    """Returns the rule that subjects connections from the node's ingress proxy to the ingress check.
+    """Returns the rule that applies pods' ingress policies to connections from an Ingress proxy.
 
-    Other traffic from the node itself (`meta iif 0`) always passes. The proxy is recognized by its source
-    address, the last one of its node's pod CIDR. Several nodes may run on one machine, so the rule matches
-    the last address of every node's pod CIDR: any address in the cluster's CIDR whose host bits are all 1.
+    Orchestra runs such an HTTP proxy on the node. Other traffic from the node itself (`meta iif 0`) always
+    passes. The proxy's source address is the last one of its node's pod CIDR, such as 10.0.1.255. Several
+    nodes may run on one machine, so the rule matches the last address of any node's pod CIDR.
     """
     ip = family_keyword(family.version)
     last = family.node_cidr.hostmask
@@ -192,6 +193,7 @@ def _from_proxy(family: FamilyRanges) -> str:
 
 def _entry_chains(layout: NetworkLayout) -> str:
     """Returns the chains that decide which checks a packet needs, starting at the netfilter hooks."""
+    # The cluster's primary IP family.
     primary = layout.families[0]
     # The protocol numbers 6 and 17, here and below, are TCP and UDP.
     dns = f"{family_keyword(primary.version)} daddr {primary.gateway} meta l4proto {{ 6, 17 }} ct status dnat"
@@ -273,6 +275,7 @@ def _policy_chains(chain: str, direction: str, port: str, onward: str) -> str:
             f"{typed} {key} {dropped} drop",
             f"{typed} meta nfproto ipv{version} {pace} add {dropped} {{ {key} counter }} drop",
         ]
+    # `ct state != new drop` drops a denied packet without counting it, unless it opens a connection.
     return f"""
     chain {chain} {{
         {_lines(*classes)}

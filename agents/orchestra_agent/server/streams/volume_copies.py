@@ -1,7 +1,8 @@
 """Serves the master's `CopyCommand`s, which move, replicate and back up local PersistentVolumes.
 
-The master is the control plane server. The node's `VolumeCatalog` has the volumes that the master has sent,
-each with its `users`, which are the pods that may have it open.
+Unlike Kubernetes, Orchestra can copy a local volume's data between nodes. The master is the control plane
+server. The node agent's `VolumeCatalog` has the PersistentVolume objects that the master has sent, and knows
+each volume's `users`: the pods that may have it open.
 
 `dispatcher.py` calls `run_command`. It waits until the command is safe according to that catalog, and then
 runs it in a child process, the *copier* (`volumes/copier`). It relays the copy's data between the copier and
@@ -13,6 +14,7 @@ hold* while an annotation keeps new pods from using it, as during a move.
 A command's `source`, `target` and `folders` name folders in the home. copies_v1.proto defines all commands.
 Those that matter here are:
 
+- SEND and EXPORT send `source` to another node or to a backup.
 - RECEIVE and IMPORT write a copy from another node or from a backup into `target`.
 - INSTALL makes `source` the new `data`.
 - RETIRE renames `data` to `target`.
@@ -51,25 +53,25 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     # `command.revision` is the volume's resourceVersion that the node must have seen before it acts.
     if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
         return "the node has not heard of the volume's last change"
-    # A volume is marked for erasure after a user has deleted it or its claim.
+    # "Marked for erasure" means that the data is to be erased, as a user has deleted the volume or its claim.
     if (
         volume.metadata.uid != command.uid
         or not volumes.node_of(volume)
         or volumes.is_marked_for_erasure(volume)
     ):
         return "the volume was deleted"
-    # After the cluster was restored from a backup, the master may list an older version than the node knows.
+    # The master's PersistentVolume is older than one that the node has seen, as after a restore of the store.
     if catalog.is_outdated(command.volume):
         return OUTDATED_MESSAGE
     is_on_hold = volumes.HOLD in volume.metadata.annotations
     removes_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
-    # `node_of` is the node in the volume's nodeAffinity, which has the live data.
+    # `node_of` returns the node in the volume's nodeAffinity. Pods use that node's `data`, so it must stay.
     if removes_data and volumes.node_of(volume) == node:
         return "the volume's data is on this node"
     if command.verb == CopyCommand.INSTALL and not is_on_hold:
         return "the volume is not on hold"
-    # A move to another node, or a restore of older data, ends by sending or replacing `data` while the volume
-    # is on hold. If a pod still ran at that step, its later writes would be lost.
+    # Moving a volume ends with a SEND of `data` on the old node and an INSTALL on the new one. Restoring
+    # older data ends with an INSTALL. A pod that still ran during these steps would lose writes.
     is_last_step = is_on_hold and (
         command.verb == CopyCommand.INSTALL or command.source == volumes.DATA_FOLDER
     )
@@ -87,7 +89,7 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
 
 
 async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
-    """Waits for the volume's pods that the master no longer lists, such as force-deleted ones, to stop.
+    """Waits until the volume's deleted pods, such as force-deleted ones, have stopped on this node.
 
     The master does not know that they still write, and would assume that this copy has all of their writes.
     """
@@ -101,8 +103,8 @@ async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
 def _make_home(home: Path, data_dir: Path) -> None:
     """Makes a volume's directory.
 
-    It makes the parent folder only if that is the default one in `data_dir`. If the StorageClass names
-    another parent, that must exist already, because its disk may not be mounted.
+    By default its parent is a folder in `data_dir`, which is made too. A parameter of the StorageClass can
+    name another parent. That one is not made: if it is missing, its disk may not be mounted.
     """
     if home.parent == data_dir / volumes.VOLUMES_FOLDER:
         home.parent.mkdir(DATA_DIR_MODE, exist_ok=True)
@@ -146,7 +148,8 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     command = CopyCommand.FromString(encoded)
     catalog = context.volumes
     settings = context.settings
-    # Such a command copies the live data to another node's folder COPY_FOLDER, as a replica or for a move.
+    # Such a command sends `data` away, for a replica, a move or a backup. The copy must not miss the last
+    # writes of a deleted pod.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, node=settings.name)
@@ -154,7 +157,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     try:
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):
             await asyncio.to_thread(_make_home, home, settings.data_dir)
-        # The bytes and inodes that have to stay free on the disk.
+        # The kubelet-style eviction thresholds: the bytes and inodes that the copier must leave free.
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
         with contextlib.closing(_Pause(context, command.volume)) as pause:
             result = await _run(call, home, [encoded.hex(), *map(str, thresholds)], pause)
@@ -215,6 +218,7 @@ async def _relay_data(call: StreamCall, reader: asyncio.StreamReader, writer: as
                 if message.end:
                     writer.write_eof()
 
+    # This starts a task that calls `write` with each message from the master.
     call.receive(write)
     with contextlib.suppress(ConnectionError):
         while data := await reader.read(_PIECE_BYTES):

@@ -1,12 +1,11 @@
 """Handlers for HTTP/2 requests whose bodies the server discards.
 
-`ServerConnection` passes a stream's events to the stream's `owner`, which is normally the object that serves
-the request. The two classes here are owners too, so they have the methods `receive`, `on_cancelled`,
-`on_writable` and `expire_if_incomplete`. The connection checks its streams periodically, and calls
-`expire_if_incomplete` for each that was already open at the previous check.
+`ServerConnection` reports a stream's events to the object that handles its request, by calling `receive`,
+`on_cancelled` and `on_writable`. It also has a periodic timer, and calls `expire_if_incomplete` for each
+stream that has been open for a whole period. The two classes here implement these four methods.
 
-`Sender` writes the connection's frames. Its `consumed` reopens a stream's flow-control window, and its
-`reset_when_sent` resets a stream once the queued response has been sent.
+`Sender` writes the connection's frames. `Sender.consumed` returns flow-control credit to the client, and
+`Sender.reset_when_sent` resets a stream once the queued response has been sent.
 """
 
 from typing import Final
@@ -46,7 +45,7 @@ class UnreadBody:
         self.drop(len(data))
 
     def expire_if_incomplete(self) -> None:
-        """Resets the stream, because the request takes too long to end."""
+        """Resets the stream, because the request body takes too long or is too large."""
         self._sender.reset_when_sent(self._stream, ErrorCode.NO_ERROR)
 
     def on_cancelled(self) -> None:
@@ -57,7 +56,7 @@ class UnreadBody:
 
 
 class RejectedRequest:
-    """On a port that serves only gRPC, reads any other request to its end and then rejects it."""
+    """Reads a non-gRPC request on a gRPC-only port to its end, and then rejects it."""
 
     __slots__ = ("_rejection", "_sender", "_stream")
 

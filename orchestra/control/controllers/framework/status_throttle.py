@@ -1,9 +1,9 @@
 """Rate-limits a controller's writes that only report progress, while very many pods are changing.
 
 When hundreds of nodes are lost, thousands of workloads each lose a few pods. Writing every intermediate
-status of each workload would take several times as long as replacing the pods. So during such a *burst* (see
-`pod_bursts`), the ReplicaSet and endpoint controllers ask `StatusThrottle` before a write that can wait.
-A *key* identifies the object that a controller reconciles, as in its work queue.
+status of each workload would take several times as long as replacing the pods. A period with that many pod
+changes is a *burst*. During one, the ReplicaSet and endpoint controllers ask `StatusThrottle` before a write
+that can wait. A *key* identifies the object that a controller reconciles, as in its work queue.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ class StatusThrottle(Generic[K]):
         self._is_poll_scheduled = False
 
     def may_write(self, key: K) -> bool:
-        """Returns whether a key may write now. If not, the key waits and will be requeued."""
+        """Returns whether this key's object may be written now. If not, the key will be requeued later."""
         if key in self._released or not self._is_burst() or (not self._waiting and self._take_token()):
             self.forget(key)
             return True

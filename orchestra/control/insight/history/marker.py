@@ -1,7 +1,10 @@
-"""Adds "marks" to the dashboard's history: records of things that the leading master sees happen.
+"""Records "marks": the entries of the cluster's timeline, which Orchestra's web dashboard shows.
 
-The leading master is the one that runs the controllers. It adds a mark of the type FAILOVER when it begins to
-lead and when a node is lost or comes back, ROLLOUT when a rollout begins or ends, and EVENT for an Event.
+This runs on the leading master, the control plane server that runs the controllers. A mark's type is:
+
+- FAILOVER when a master begins to lead, and when a node is lost or comes back;
+- ROLLOUT when a rollout begins or ends;
+- EVENT for a Kubernetes Event.
 
 A mark's "subject" is the object that it is about, and its "application" is the top-level workload to which
 that object belongs. An `ObjectName` identifies such an object, and its `ref` converts it to the protobuf
@@ -69,7 +72,7 @@ def mark_of(event: core.Event, now: float) -> pb.Mark:
 
 
 class MarkRecorder:
-    """Records the marks of one term of leadership. Start `run` under a supervisor, which restarts it."""
+    """Records the marks of one term of leadership. The caller must restart `run` if it fails."""
 
     def __init__(
         self, history: ClusterHistory, objects: ObjectStore, informers: Informers, master: str
@@ -93,8 +96,13 @@ class MarkRecorder:
         self._history.mark(mark)
 
     def add(self, mark: pb.Mark) -> None:
-        """Adds a mark, with the application to which its subject belongs."""
+        """Adds a mark, with the application to which its subject belongs.
+
+        A mark may arrive with its subject's direct owner, such as a ReplicaSet, in `application`. That is
+        replaced by the top-level workload, such as the Deployment.
+        """
         name = ObjectName.from_ref(mark.subject)
+        # Looks up an object in the informers' caches.
         find = self._informers.find
         if mark.HasField("application"):
             name = ObjectName.from_ref(mark.application)
@@ -102,13 +110,16 @@ class MarkRecorder:
             pod = find(kinds.POD, name.namespace, name.name)
             if pod is not None:
                 name = controller_of(pod) or name
-        if (application := application_of(name, find)) != ObjectName.from_ref(mark.subject):
+        application = application_of(name, find)
+        if application != ObjectName.from_ref(mark.subject):
             mark.application.CopyFrom(application.ref)
         self._history.mark(mark)
 
     async def run(self) -> None:
         """Records marks until it is cancelled."""
-        self._mark(pb.Mark.FAILOVER, None, "Leading", f"Master {self._master} has begun to lead.")
+        self._mark(
+            pb.Mark.FAILOVER, obj=None, reason="Leading", text=f"Master {self._master} has begun to lead."
+        )
         with ExitStack() as stack:
             # With `replays=False`, a handler is not called for the objects that already exist.
             stack.callback(self._informers.of(kinds.NODE).subscribe(self._node_changed, replays=False))
@@ -149,7 +160,7 @@ class MarkRecorder:
             )
 
     async def _follow_events(self) -> None:
-        # Only new Events are wanted, and directly from the store instead of through the shared watch cache.
+        # `initial=False` skips the existing Events. `shared=False` bypasses the watch cache.
         with self._objects.watch(kinds.EVENT, initial=False, shared=False) as watch:
             async for batch in watch:
                 for change in batch.events:
@@ -168,11 +179,13 @@ class MarkRecorder:
                         event.reason in _NODE_READINESS_REASONS
                         and event.involvedObject.kind == kinds.NODE.kind
                     )
-                    # A user who may write Events in one namespace must not write into the history of another.
+                    # A mark is shown in the namespace of the involved object, which the Event's author is
+                    # free to choose. This check keeps a user from adding marks to someone else's namespace.
                     is_same_namespace = event.metadata.namespace == (
                         event.involvedObject.namespace or "default"
                     )
                     if is_same_namespace and not is_routine and not is_duplicate:
                         mark = mark_of(event, self._now())
+                        # Use the time at which the Event arrived, not its own timestamp.
                         mark.time = self._now()
                         self.add(mark)

@@ -1,7 +1,7 @@
 """The data classes of an inventory, and the parser of host patterns such as `pi@pi[1:6]:22`.
 
-An inventory lists the hosts of a "fleet": a cluster that `orchestra fleet` manages over SSH. The parameter
-`line` is the line of the inventory file that errors are to name, or 0 if there is none.
+An inventory is a file that lists the hosts of a "fleet": a cluster that `orchestra fleet` manages over SSH.
+The parameter `line` is a line number in that file, for error messages, or 0 if there is none.
 """
 
 import re
@@ -40,8 +40,8 @@ class InventoryHost:
     roles: frozenset[str] = frozenset()
     # Further arguments for ssh.
     ssh_options: tuple[str, ...] = ()
-    # The command-line flags, by name, of the daemon that it runs for each role. They include those that are
-    # set for all hosts. The flag "labels" of the agent is a mapping with the node's labels.
+    # The command-line flags for the master and for the node agent on this host, as {flag name: value}. They
+    # include those that the inventory sets for all hosts. The value of `agent["labels"]` is itself a mapping.
     master: Mapping[str, object] = field(default_factory=dict, hash=False)
     agent: Mapping[str, object] = field(default_factory=dict, hash=False)
 
@@ -59,8 +59,8 @@ class Inventory:
     # The fleet's name, or "" if none is given.
     name: str = ""
     hosts: tuple[InventoryHost, ...] = ()
-    # The hosts of an Ansible inventory that were skipped because they have no role, so that the user can be
-    # warned. They are listed by their Ansible groups, as in {"db, web": ["host1", "host2"]}.
+    # The hosts of an Ansible inventory that were skipped because they are neither master nor agent. The user
+    # is warned about them. A key is the joined names of a host's Ansible groups: {"db, web": ["host1"]}.
     left_out: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
 
 

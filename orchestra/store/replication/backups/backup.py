@@ -1,12 +1,12 @@
 """Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
-The format is that of the snapshots in a data directory: a file header, a `SnapshotMark` (the index and term
-of the last included log entry, and the members), the key-value state machine in chunks, and a digest. An
-"annex", a ZIP archive with images and volumes, may follow; see `orchestra.store.persistence.backup_archive`.
+The format is that of the Raft snapshots in a data directory: a file header, a "mark", the "machine" in
+chunks, and a digest. The mark (`SnapshotMark`) has the index and term of the last included log entry, and the
+members. The machine is the key-value state machine. An "annex" may follow: a ZIP archive with container
+images and the data of PersistentVolumes (see `orchestra.store.persistence.backup_archive`).
 
-Restored members form a new cluster with a new membership. As in etcd, the store has keys, their revisions and
-earlier values, and leases that let keys expire, and all of these are restored. All members are restored from
-the same file, so that their logs begin after the same entry.
+A restore brings back the keys, their earlier revisions, and the etcd-style leases. The restored members form
+a new cluster. All of them must be restored from the same file, so that they start with the same state.
 
 A `MemberIdentity` has the ids of a Raft member and of its cluster, and a `Bootstrap` has the ids and the
 member list for a new member. `Disk` is an interface to the file system, and `SystemDisk` is the real one.
@@ -14,7 +14,7 @@ member list for a new member. `Disk` is an interface to the file system, and `Sy
 A file that `etcdctl snapshot save` fetched from Orchestra is accepted too. It has the same bytes, padded to
 a multiple of 512 bytes, and followed by their SHA-256.
 
-The command line and `master/backups` call this module. All functions but `backup_parts` block.
+The command line and `master/backups` call this module. Except for `backup_parts`, it does blocking file I/O.
 """
 
 from collections.abc import Iterable, Iterator
@@ -149,8 +149,8 @@ def write_backup(
 ) -> BackupInfo:
     """Writes a backup to a file atomically.
 
-    `parts` is the result of `backup_parts`. Each of the `items` is appended to the annex: it has a name,
-    data, and the reason why the data could not be read, or "".
+    `parts` is the result of `backup_parts`. `items` are the files for the annex, as (name, data, error). The
+    error is "", unless the caller has failed to read that image or volume.
 
     Raises: Damaged, DiskFull, DiskFailed.
     """
@@ -204,7 +204,8 @@ def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
     deletions = [DeleteRange(each, prefix_end(each)) for each in prefixes]
     machine.apply(mark.index, encode(Txn(success=deletions)))
     # The file's header needs an identity, so the copy gets the random ids of a new cluster of one member.
-    write_backup(backup_parts(identity_of(single_member("copy"), mark), mark, snapshot(machine)), copy)
+    identity = identity_of(single_member(name="copy"), mark)
+    write_backup(backup_parts(identity, mark, chunks=snapshot(machine)), copy)
 
 
 def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap) -> BackupInfo:
@@ -213,6 +214,7 @@ def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap)
     Raises: StorageError if the file is damaged, or the directory is not empty or not writable.
     """
     info = _check_store(disk, file)
+    # As in etcd, a new cluster's id can be derived from a "cluster token" (--initial-cluster-token).
     if bootstrap.cluster_id == info.cluster_id:
         raise WrongIdentity(
             f"{file}: is from cluster {info.cluster_id}, and a restored member needs a new one: choose "
@@ -241,6 +243,7 @@ def _write_data_directory(
     writer = snapshots.begin(mark.index)
     try:
         writer.write(encode_snapshot_header(mark))
+        # With `identity=None`, the file may have been saved by any member of any cluster.
         chunks = read_chunks(disk, file, identity=None, remedy=_REMEDY, end=_store_end(disk, file))
         # Skips the mark, which has the membership of the old cluster.
         next(chunks)

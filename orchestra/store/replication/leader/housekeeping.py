@@ -40,15 +40,16 @@ class LeadershipConfirmation:
     A deposed leader must not renew a lease that its successor lets expire, so a renewal normally waits until
     a majority confirms the leadership by answering heartbeats.
 
-    Suppose that a majority has answered heartbeats that were sent after time T. Then any later leader takes
-    over after T, and restarts each lease's timer with the time to live plus CONFIRMATION_VALID_NS. So even a
-    lease that is renewed here up to CONFIRMATION_VALID_NS after T lasts for its full time to live.
+    Suppose that a majority has answered heartbeats that were sent after time T. Then no other leader existed
+    at T. A new leader restarts each lease's timer with the time to live plus CONFIRMATION_VALID_NS. So a
+    renewal that is granted here up to CONFIRMATION_VALID_NS after T, without a confirmation, still lasts for
+    its full time to live.
     """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        # The time T: the value of `now()` from before the newest round of heartbeats that a majority has
-        # answered. `service.py` sets it when it renews a lease. It is None until the first renewal.
+        # The time T, from `now()`: when the last confirmed renewal began. The code that renews leases, in
+        # `service.py`, sets it. It is None until a renewal has been confirmed.
         self.asked_at: tuple[int, int] | None = None
 
     def now(self) -> tuple[int, int]:
@@ -73,8 +74,8 @@ class LeadershipConfirmation:
 class Housekeeping:
     """Expires leases and compacts revisions during one term in which this member leads.
 
-    It starts when the first entry of the term has been applied. Its proposals are never forwarded to a later
-    leader (`once=True`), because that leader may have renewed a lease that had expired here.
+    It starts when the first log entry of the term has been applied. It proposes with `once=True`, so that a
+    proposal is never forwarded to a later leader, which may have renewed a lease that had expired here.
     """
 
     def __init__(
@@ -100,7 +101,7 @@ class Housekeeping:
         self._retention = retention
         # Whether a compaction has been proposed and is not finished yet.
         self._compacting = False
-        self.lessor = Lessor(machine, clock, self._propose, rng, CONFIRMATION_VALID_NS)
+        self.lessor = Lessor(machine, clock, self._propose, rng, grace_ns=CONFIRMATION_VALID_NS)
         self.confirmation = LeadershipConfirmation(clock)
         self._task = asyncio.get_running_loop().create_task(self.lessor.run())
         watch(self._task)
@@ -116,8 +117,7 @@ class Housekeeping:
         if compaction is None:
             return
         try:
-            # `add` takes the encoded command, and optionally the same command in decoded form.
-            answer = self._proposals.add(encode(compaction), compaction, once=True)
+            answer = self._proposals.add(encode(compaction), decoded=compaction, once=True)
         except StoreUnavailable:
             return
         self._compacting = True
@@ -139,8 +139,9 @@ class Housekeeping:
 class RoleTracker:
     """Notices changes of this member's role, and starts and stops its Housekeeping.
 
-    `requests` has this member's queues of waiting requests: `proposals` for writes, and `leader` for requests
-    that are sent to the leader. `tasks` reports the failure of a background task.
+    It also informs two queues: `requests.proposals`, which has this member's pending writes, and
+    `requests.leader`, which has the requests that it sends to the leader. `tasks` reports the failure of a
+    background task.
     """
 
     def __init__(
@@ -172,7 +173,7 @@ class RoleTracker:
     def update(self) -> bool:
         """Handles a change of the term, the role or the leader, and returns whether there was one.
 
-        It informs the queues of requests, and stops the Housekeeping of a leadership that has ended.
+        It stops the Housekeeping of a leadership that has ended.
         """
         core = self._core
         current = core.term, core.role, core.leader
@@ -206,10 +207,10 @@ class RoleTracker:
                 self._applier.machine,
                 self._clock,
                 self._requests.proposals,
-                self._requests.wakeup.wake,
-                self._tasks.watch,
-                self._retention,
-                self._rng,
+                wake=self._requests.wakeup.wake,
+                watch=self._tasks.watch,
+                retention=self._retention,
+                rng=self._rng,
             )
             return True
         return False

@@ -1,10 +1,10 @@
 """Diagnoses the network path to one other node from the results of probes. This module does no I/O.
 
 `prober.py` takes a sample by sending ICMP probes for about two seconds, and `checks.py` adds each sample to
-the path's `PathHealth`. Routed probes follow this node's routes to the other node's pod CIDR, as pods'
-packets do. While those get no reply, the prober also tries the VXLAN tunnel, and the other node's own IP
-address (its "node address"), which is outside the pod CIDR. A sample is "silent" if no routed probe got a
-reply.
+the path's `PathHealth`. "Routed" probes go to the other node's pod CIDR the same way as pods' packets: by a
+direct route or through a VXLAN tunnel, whichever this node's routing table says. A sample is "silent" if no
+routed probe got a reply. While they get none, the prober also sends probes explicitly through the tunnel, and
+to the other node's InternalIP (its "node address").
 """
 
 from collections import deque
@@ -15,8 +15,8 @@ from typing import Final
 from orchestra.base.records import dataclass
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType
 
-# A fault is reported after this many silent samples in a row. By then the control plane has marked a node
-# that is down as not ready, so that it is not mistaken for a network fault.
+# A fault is reported after this many silent samples in a row. If the other node is simply down, the delay
+# lets the control plane mark it as not ready first, so that no network fault is reported for it.
 _SILENT_SAMPLES_FOR_FAULT: Final = 3
 # Fewer packets than this prove nothing: they may have passed just as an outage began or ended.
 _PACKETS_MIN: Final = 3
@@ -87,8 +87,8 @@ class PathHealth:
     def add(self, sample: PathSample, *, can_route_directly: bool, has_no_usable_mtu: bool = False) -> None:
         """Adds the next sample, and updates `fault`.
 
-        `can_route_directly` means that the other node is on the same link, so that the tunnel is not the only
-        option. `has_no_usable_mtu` means that even packets of the minimum MTU are lost.
+        `can_route_directly` means that pods' packets can be routed to the other node without the tunnel.
+        `has_no_usable_mtu` means that small probes pass, but packets as large as the minimum MTU do not.
         """
         if sample.is_silent:
             self._add_silent(sample, can_route_directly)
@@ -104,14 +104,14 @@ class PathHealth:
     def _add_silent(self, sample: PathSample, can_route_directly: bool) -> None:
         self.silent_samples += 1
         self._window.clear()
-        # This is remembered, because a node that receives nothing stops sending once its ARP entries expire.
+        # Later samples may no longer look one-way: the other node gets no ARP replies from this one, so its
+        # probes stop arriving once its ARP entry expires.
         self._is_one_way |= sample.is_one_way
         if self.silent_samples < _SILENT_SAMPLES_FOR_FAULT:
             return
         if sample.node_address_replies >= _PACKETS_MIN:
-            # The other node answers at its node address, but not through the tunnel, so the tunnel is
-            # blocked. With `can_route_directly`, probes sent to the pod CIDR without the tunnel have failed
-            # too, so the network also drops packets that have a pod's IP address.
+            # The other node is up, but its pod CIDR is unreachable. If the tunnel is the only way there, the
+            # tunnel is blocked. If there is a direct route, the network drops packets with pod IP addresses.
             kind = PathFaultType.PodAddressesDropped if can_route_directly else PathFaultType.TunnelBlocked
             self.fault = PathFault(kind, self._peer)
         elif not sample.node_address_replies:

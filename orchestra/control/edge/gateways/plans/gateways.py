@@ -4,16 +4,18 @@
 into the object's status and into the route table, which merges the routes of all Ingresses and Gateways for
 the HTTP proxy on each node. A `ParsedResource` is an object with its spec as parsed JSON.
 
-A "front" is a port on which the proxies accept requests. A Gateway's port, such as 443, has one or two:
+A "front" is a port on which the proxies accept requests. Clients can reach a Gateway's port 443 by two
+fronts:
 
 - The Gateway's own front. Clients connect to port 443 of the Gateway's Service, which forwards to a "target
   port" on the proxies that is allocated to this front alone.
-- A "node front", only if the cluster has no pool of load-balancer addresses. Clients connect to port 443 of a
-  node's own address. Ingresses and other Gateways share this front.
+- A "node front". Clients connect to port 443 of a node's own address, which Ingresses and other Gateways
+  share. Gateways use it only if the cluster has no "pool": IP addresses to assign to LoadBalancer Services.
 
-A "fact" is a tuple that names something on which a plan depends, such as ("Service", NAMESPACE, NAME), or
-("node host", 443, "a.com") for another Gateway's use of that host name. A plan looks facts up through
-`PlanInputs`, which records them in `dependencies`. When one of them changes, the plan is computed again.
+A "fact" is a tuple that names an input of a plan. ("Service", NAMESPACE, NAME) names a Service, and
+("node host", 443, "a.com") names the Gateways that serve that host name on that node front. `PlanInputs`
+looks inputs up, and records their facts as the keys of `dependencies`. When one changes, the plan is computed
+again.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -41,11 +43,11 @@ from orchestra.pb import routes_v1_pb2 as routes
 
 # Ingresses share these ports of the nodes, so each has one protocol.
 _WEB_PORTS: Final = {80: "HTTP", 443: "HTTPS"}
-# For how many DNS names a listener's additional certificates (all but its first) are served.
+# A listener's first certificate is its default. The others are served for at most this many DNS names.
 _ADDITIONAL_NAMES_MAX: Final = 100
-# A fake creation time, later than any real one, for the node fronts that a Gateway puts into the route table.
-# If several entries define the same front, the table uses the oldest. So a Gateway never overrides the
-# definition that is made for Ingresses, which has a default certificate.
+# A fake creation time, later than any real one. Ingresses and Gateways can both define the node front of a
+# port, and the route table uses the definition with the earliest creation time. Gateways use this time so
+# that the Ingresses' definition wins, since it has a default certificate.
 _YOUNGEST: Final = 1 << 62
 
 
@@ -90,8 +92,8 @@ class GatewayPlan:
     node_fronts: dict[int, routes.Front] = field(default_factory=dict)
     # Without a pool: why node fronts do not serve all its ports, as a sentence without a full stop, or "".
     why_not_on_node_fronts: str = ""
-    # The listeners' host names, by port. A listener that is not served is included, so that its requests do
-    # not go to a less specific listener.
+    # The listeners' host names, by port. Listeners with errors are included, so that requests for a broken
+    # "a.b.c" do not go to the listener "*.b.c".
     hostnames_by_port: dict[int, set[str]] = field(default_factory=dict)
 
     @property
@@ -124,8 +126,9 @@ def plan_gateway(
     values = (each.get("value") for each in resource.spec.get("addresses", ()))
     plan.requested_addresses = list(dict.fromkeys(str(ip_address(value)) for value in values if value))
     for listener in _accepted_listeners(plan):
-        if (target := ports.target(resource.ref, listener.port)) is None:
-            # Plan this Gateway again when a target port becomes free.
+        target = ports.target(resource.ref, listener.port)
+        if target is None:
+            # All target ports are taken. This dependency plans the Gateway again when one becomes free.
             inputs.dependencies[FREE_PORT_FACT] = None
             listener.accepted = ConditionValue(
                 False, "PortUnavailable", "Other Gateways have all ports of the proxy"
@@ -202,8 +205,9 @@ def _assign_node_fronts(
         if _WEB_PORTS.get(port, listener.protocol) != listener.protocol:
             plan.why_not_on_node_fronts = f"Port {port} of the nodes is only for {_WEB_PORTS[port]}"
             continue
-        # A conflict is the same or a wider host name, a narrower one, or the other protocol. The wider names
-        # of "a.b.c" are "*.b.c", "*.c" and "", which matches all names.
+        # Another Gateway on this port conflicts if its host name is the same, wider or narrower, or if only
+        # one of the two uses TLS. The wider names of "a.b.c" are "*.b.c", "*.c" and "" (all names).
+        # `providers_of` returns the Gateways for which `facts_of_gateway` has yielded a fact.
         conflicts: list[Fact] = [("node host", port, each) for each in (name, *wider_names(name))]
         conflicts.append(("node hosts below", port, name))
         conflicts.append(("node port", port, not listener.has_tls))
@@ -242,17 +246,18 @@ def table_source_names(gateway: ResourceRef) -> tuple[str, str]:
 def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
     """Returns two entries for the route table: the Gateway's own fronts and hosts, and its node fronts.
 
-    A "host" (`HostKey`) is a pair of a front and a host name. With `one_label`, a wildcard in that name
-    matches exactly one DNS label, as in a certificate. A `HostPart` is what one object contributes to a host:
-    for a Gateway, the name of a certificate and no routing rules. With `ends_search`, a request for "a.b.c"
-    that matches no rule of its host is not tried against the rules of "*.b.c".
+    The route table keeps routing rules and a certificate for each "host": a pair of a front and a host name
+    (`HostKey`). A `HostPart` is what one object contributes to a host. A Gateway contributes no rules.
+
+    With `one_label`, a wildcard matches exactly one DNS label, as in a certificate. With `ends_search`, a
+    request for "a.b.c" that matches no rule of its host is not tried against the rules of "*.b.c".
     """
     hosts: dict[HostKey, HostPart] = {}
     certificates = {}
     for listener in plan.listeners:
         if listener.hostname not in plan.hostnames_by_port.get(listener.port, ()):
             continue
-        # Each item has the `certificate` message for the proxies, and the DNS `names` that it is valid for.
+        # The listener's certificates, if it is served. Each wraps the protobuf message `certificate`.
         served = listener.certificates if listener.fronts else ()
         certificates.update({each.certificate.name: each.certificate for each in served})
         # If a less specific listener covers this one, requests must not fall through to its routes.
@@ -265,9 +270,9 @@ def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
             if served:
                 for name, certificate in _additional_certificate_names(plan, listener):
                     key = HostKey(front.name, name, one_label=name.startswith("*"))
-                    hosts.setdefault(key, HostPart((), certificate))
+                    hosts.setdefault(key, HostPart(certificate=certificate))
             first = served[0].certificate.name if served else ""
-            hosts[HostKey(front.name, listener.hostname)] = HostPart((), first, ends_search=has_wider)
+            hosts[HostKey(front.name, listener.hostname)] = HostPart(certificate=first, ends_search=has_wider)
     own, node_fronts = table_source_names(plan.resource.ref)
     return (
         SourceRoutes(own, plan.resource.created, hosts, [*plan.fronts.values()], [*certificates.values()]),
@@ -276,7 +281,7 @@ def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
 
 
 def _additional_certificate_names(plan: GatewayPlan, listener: Listener) -> Iterable[tuple[str, str]]:
-    """Returns (DNS name, certificate name) for each name that only an additional certificate covers."""
+    """Returns (DNS name, certificate name) for the names that the first certificate lacks and another has."""
     first, *additional = listener.certificates
     named = ((name, each.certificate.name) for each in additional for name in sorted(each.names))
     return [
