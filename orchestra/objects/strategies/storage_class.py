@@ -4,8 +4,7 @@ A StorageClass describes how volumes are provisioned. PersistentVolumeClaims sel
 class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` is an error in the Kubernetes-compatible REST API. In
-Orchestra's own gRPC API it is only a warning, to stay compatible with release 0.4.0, which accepted such
-objects.
+Orchestra's own gRPC API it is by default only a warning, because release 0.4.0 accepted such objects.
 """
 
 from collections.abc import Iterator, Sequence

@@ -92,8 +92,8 @@ class GatewayPlan:
     node_fronts: dict[int, routes.Front] = field(default_factory=dict)
     # Without a pool: why node fronts do not serve all its ports, as a sentence without a full stop, or "".
     why_not_on_node_fronts: str = ""
-    # The listeners' host names, by port. Listeners with errors are included, so that requests for a broken
-    # "a.b.c" do not go to the listener "*.b.c".
+    # The listeners' host names, by port. A listener with an error is included, unless its protocol is
+    # unsupported, so that requests for a broken listener "a.b.c" do not go to the listener "*.b.c".
     hostnames_by_port: dict[int, set[str]] = field(default_factory=dict)
 
     @property
