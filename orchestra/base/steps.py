@@ -24,7 +24,7 @@ def finish(steps: Steps[T]) -> T:
 
 
 def batches(items: Iterable[T], size: int) -> Iterator[list[T]]:
-    """Yields the items in lists of up to `size`, where a pause after each item would cost too much."""
+    """Yields the items in lists of up to `size`, so that a computation can pause after each list."""
     rest = iter(items)
     while batch := list(islice(rest, size)):
         yield batch

@@ -12,7 +12,8 @@ import h11
 from orchestra.aio.rpc.web import Headers
 from orchestra.api.requests.tunnel import ByteStream
 
-# zlib's `wbits` argument, by Content-Encoding. 47 accepts both a gzip header and a zlib header.
+# For callers that decompress a body: zlib's `wbits` argument, by Content-Encoding. 47 accepts both a gzip
+# header and a zlib header.
 ZLIB_WBITS_BY_ENCODING: Final = {"gzip": 47, "deflate": 47}
 
 

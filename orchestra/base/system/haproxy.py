@@ -38,13 +38,12 @@ _RUN_TIMEOUT_SECONDS: Final = 20
 class HAProxyProgram:
     """An HAProxy program that is recent enough, and has the features that routes need."""
 
-    # The start of the command line, before HAProxy's arguments: the program's path. If an upgrade replaces
-    # the file at that path, HAProxy runs the new version from its next reload on.
+    # A tuple with one item, the program's path. Callers append HAProxy's arguments.
     command: tuple[str, ...]
     # The major and the minor number.
     version: tuple[int, int]
-    # A folder that must be mounted at the same path in HAProxy's pod, or "" if the system's folders are
-    # enough.
+    # The folder with the program and its libraries, which must be mounted at the same path in HAProxy's pod.
+    # It is "" for a program in one of SYSTEM_FOLDERS, which needs no extra mount.
     folder: str = ""
 
 
@@ -111,10 +110,10 @@ def _candidates() -> list[tuple[str, str]]:
     for folder in filter(os.path.isabs, (*os.get_exec_path(), *SYSTEM_FOLDERS)):
         program = os.path.join(folder, "haproxy")
         real = os.path.realpath(program)
-        # A program outside the system's folders may load libraries from its installation prefix, the parent
-        # of its bin folder.
+        # A program such as /opt/x/sbin/haproxy may load libraries from /opt/x, its `prefix`.
         prefix = "" if os.path.dirname(real) in SYSTEM_FOLDERS else re.sub(r"(/s?bin)?/[^/]*$", "", real)
-        installed.setdefault(real, (program if folder in SYSTEM_FOLDERS and not prefix else real, prefix))
+        is_system_program = folder in SYSTEM_FOLDERS and not prefix
+        installed.setdefault(real, (program if is_system_program else real, prefix))
     bundled = [
         (os.path.join(folder, BUNDLE_LINK, BUNDLE_EXECUTABLE_PATH), folder)
         for folder in (FLEET_FOLDER, download_folder())

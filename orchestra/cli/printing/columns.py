@@ -1,6 +1,7 @@
 """Implements `-o custom-columns=NAME:.metadata.name,…` and `get --sort-by`, on objects in their JSON form.
 
-Both name fields by JSONPath. `relaxed_path` parses one into steps, with braces and the first dot optional.
+Both name fields by JSONPath. `relaxed_path` parses a path such as `{.spec.replicas}` or `spec.replicas` into
+a list of "steps" (field names, indexes, filters). `find` returns the values that these select in an object.
 """
 
 import re
@@ -80,7 +81,7 @@ def _sort_key(value: Any) -> tuple[int, Any]:
 
 
 def _quantity(text: str) -> int | None:
-    """The amount of a quantity (`100m`, `2Gi`), so that quantities sort by size; None for other text."""
+    """The amount of a quantity (`100m`, `2Gi`) in billionths of its unit; None for other text."""
     if not re.fullmatch(r"[+-]?[\d.]{1,30}([numkMGTPE]|[KMGTPE]i)?", text):
         return None
     from orchestra.objects.quantity import parse_quantity

@@ -2,8 +2,9 @@
 
 A "fleet" is a set of machines ("hosts") on which Orchestra installs, upgrades and removes a cluster over SSH.
 Its "inventory" lists the hosts. Each host has the role "master" (control plane), "agent" (node), or both. A
-"release" is one build of Orchestra. `fleet up` saves the hosts on the user's computer under the fleet's name,
-and writes a client context (as in a kubeconfig) with the same name. So `--context` also selects the fleet.
+"release" is one build of Orchestra. `fleet up` writes a client context (as in a kubeconfig) for the new
+cluster, and saves the list of hosts on the user's computer under that context's name. Later subcommands use
+the hosts of the current context, or of the one that `--context` names.
 """
 
 from orchestra.cli.command import Command
@@ -27,12 +28,12 @@ _FORCE = Flag("force", "When draining, also delete pods that no controller repla
 _DELETE_DATA = Flag(
     "delete-data", "Also delete the persistent volumes in the agent's data directory.", type="bool"
 )
-_RELEASE_SOURCE_HELP = "a wheel or a checkout of Orchestra (default: the one that runs this command)."
+_RELEASE_SOURCE_HELP = "a wheel or a checkout of Orchestra (default: the version that you are running)."
 _LAUNCH_FLAGS = (
     *_COMMON_FLAGS,
     _DRY_RUN,
     _SETTLE,
-    Flag("fix", "Apply the safe fixes for problems of hosts, and reboot those that need it.", type="bool"),
+    Flag("fix", "Fix failed host checks where that is safe, and reboot hosts that need it.", type="bool"),
     Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )
 
@@ -60,7 +61,7 @@ COMMANDS = (
                     ),
                     Flag(
                         "key-file",
-                        "The file with the keys that decrypt the backup's Secrets (default: FILE.keys).",
+                        "The keys that decrypt the backup's Secrets (default: the backup's path + .keys).",
                     ),
                     # These say how to reach the S3 storage of an s3:// backup.
                     *S3_FLAGS,

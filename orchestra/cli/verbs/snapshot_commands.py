@@ -1,9 +1,10 @@
 """Implements the subcommands of `orchestra snapshot`, whose flags and help texts are in `snapshot.py`.
 
 A backup file begins with a snapshot of the Raft-replicated key-value store of the masters (control plane
-servers). Its "annex" follows, with the images of the masters' registry and the data of persistent volumes.
-The "keyring" has the keys of the cluster's certificate authority and of encrypted Secrets, and is saved in a
-separate key file. An "open" cluster has neither TLS nor encryption, and its keyring is empty, with version 0.
+servers). A second part, the "annex", has the images of Orchestra's built-in registry and the data of
+persistent volumes. The "keyring" has the keys of the cluster's certificate authority and of encrypted
+Secrets, and is saved in a separate key file. An "open" cluster has neither TLS nor encryption, and its
+keyring is empty, with version 0.
 
 A `Session` is one run of a command: its arguments, its flags (`options`), its output and its API client.
 `local_backup` yields a local file with the backup that the command's argument names. It downloads a backup
@@ -54,7 +55,7 @@ def _print_summary(
     """Prints a summary of a backup, and returns its contents. JSON and YAML also get the `extra_fields`."""
     from orchestra.cli.verbs.backup_contents import print_contents
 
-    # This prints how many custom objects, images and volumes the backup holds. With -o it only counts them.
+    # This prints how many custom objects, images and volumes the backup holds, unless --output is given.
     contents = print_contents(session, file)
     output_format = _output_format(session)
     if output_format:
@@ -154,7 +155,7 @@ def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
 
     if not keyring.version or session.options.no_keys:
         return None
-    # A file that --key-file names may be shared with other backups, which must stay readable with it.
+    # Several backups may use the same --key-file. With `is_shared`, no key that the file has already is lost.
     save_keyring(
         file_to_replace(_key_file_path(session, backup)), keyring, is_shared=bool(session.options.key_file)
     )
@@ -182,7 +183,7 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
-    # `piece_items` reads the blobs and manifests of the registry's images, which go into the annex.
+    # The registry stores its images in files called pieces. `piece_items` reads them for the annex.
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
     keys = _save_keys(session, path, read_keyring(data_dir))
@@ -280,10 +281,11 @@ async def restore(session: Session) -> int:
 
 
 async def restore_volume_data(session: Session) -> int:
-    """Restores the data of volumes from the backup of the first argument. Further arguments name claims."""
+    """Restores volume data from a backup. The arguments are the backup and any PersistentVolumeClaims."""
     from orchestra.cli.verbs.volume_backups import restore_volumes
 
-    async with local_backup(session, text=session.arguments[0] if session.arguments else "") as path:
+    backup_location = session.arguments[0] if session.arguments else ""
+    async with local_backup(session, text=backup_location) as path:
         return await restore_volumes(session, path, session.arguments[1:])
 
 
@@ -302,13 +304,14 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
 
     data_dir = Path(session.options.data_dir)
     store = store_in_backup(path)
-    # `trust` is the stored record of the CA certificates and the keyring's version. An open cluster has none.
+    # `read_trust` returns the store's record of its CA certificates and of which resources are encrypted, or
+    # None for an open cluster. So the first branch is for a restore with keys, or one that needs none.
     trust = backup_keys.read_trust(store) if session.options.no_keys else None
     if not trust:
-        # Without --key-file, the keys are read from FILE.keys, but only if the argument is a local file. No
-        # key file is looked for in a folder of scheduled backups or in S3.
-        has_keys = session.options.key_file or path == _file_argument(session)
-        keys = backup_keys.restored_keys(store, _key_file_path(session, path) if has_keys else None)
+        # The default key file, FILE.keys, applies only if the argument is the backup file itself, and not a
+        # folder or an S3 URL. `restored_keys` returns None for an open cluster.
+        has_key_file = session.options.key_file or path == _file_argument(session)
+        keys = backup_keys.restored_keys(store, _key_file_path(session, path) if has_key_file else None)
         # `SystemDisk` is the real file system.
         info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
     elif len(_initial_master_names(session)) > 1:
@@ -317,10 +320,11 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
         with tempfile.TemporaryDirectory() as folder:
             copy = Path(folder, "backup")
             copy_without(path, backup_keys.prefixes_needing_keyring(trust), copy)
-            # The master gets a new private key and no keyring. It creates a new CA when it starts.
+            # These keys are only a new private key for the master, which creates a new CA when it starts.
             keys = backup_keys.keys_without_keyring()
             info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
-        # `trust.encrypted` names the resources that are encrypted in addition to Secrets.
+        # `trust.encrypted` names the resources that are encrypted in addition to Secrets. A "join string" is
+        # the token with which a node joins the cluster, together with the CA's public key.
         lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(
             f"Warning: all {lost} are left out. Nodes need a new join string, and users new credentials"

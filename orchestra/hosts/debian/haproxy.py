@@ -35,7 +35,8 @@ _PACKAGES: Final = ("haproxy", "base-files")
 # The first file in the .tar.gz. It lists the name, version and hash of each Debian package that was packed.
 _PACKAGE_LIST_PATH: Final = "licenses/packages.txt"
 # Maps a pattern for paths in Debian's packages to the path in the .tar.gz. Other files are left out.
-# The dynamic loader is renamed to "haproxy", because `top` and `ss` show its file name as the process name.
+# HAProxy is started through the dynamic loader (ld-*.so), so `top` and `ss` show the loader's file name as
+# the process name. The loader is therefore packed as lib/haproxy.
 _TARGET_PATHS: Final = {
     r"usr/sbin/haproxy": "libexec/haproxy",
     r"usr/lib/[\w-]+-linux-\w+/ld-[\w.-]+": "lib/haproxy",
@@ -44,8 +45,8 @@ _TARGET_PATHS: Final = {
     r"usr/share/common-licenses/(\w[\w.-]*\d|Artistic|BSD)": r"licenses/common/\1",
 }
 # The executable of a packed HAProxy: it runs the real program through the packed loader. At a reload, HAProxy
-# executes its argv[0] again, which is this script. The script must start no subprocess, because a shell that
-# waits for one would also reap HAProxy's worker processes.
+# executes its argv[0] again, which is this script. HAProxy's workers are then the shell's children. So the
+# script uses only shell builtins: while waiting for a subprocess, the shell could also reap a worker.
 _LAUNCHER_SCRIPT: Final = b"""#!/bin/sh
 cd -P "${0%/*}/.." || exit
 own=$PWD
@@ -80,7 +81,7 @@ def cached_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianArchive)
 async def newest_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> PackedHAProxy:
     """Returns Debian's newest HAProxy for an architecture. It checks for updates at most once a day.
 
-    Raises: OrchestraError, OSError.
+    Raises: OrchestraError, for example for an unsupported architecture; OSError.
     """
     if arch not in ARCHITECTURES:
         raise OrchestraError(f"Orchestra brings none for {arch}")
@@ -123,8 +124,8 @@ def unpack(packed: PackedHAProxy, folder: Path) -> None:
 
 def _cache_path(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> Path:
     """Returns the path of an architecture's packed HAProxy in the cache."""
-    # The file's modification time records the last check for updates. `workspace.cache_path` touches the path
-    # that it returns, which would overwrite that time. So that path is a folder, with the file inside.
+    # `workspace.cache_path` updates the modification time of the path that it returns. The packed file is one
+    # level below that path, because its own modification time must record the last check for updates.
     return (
         workspace.cache_path("haproxies", (arch, archive.url, _LAUNCHER_SCRIPT, _TARGET_PATHS))
         / "haproxy.tar.gz"

@@ -45,7 +45,7 @@ async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) ->
     show("waiting for the master" if len(cluster.masters) == 1 else "waiting for the masters")
     try:
         # Nodes have no namespace, hence the "". `cluster.failed` is set when so many masters have failed to
-        # start that no majority is left.
+        # start that the others cannot form a Raft quorum.
         await first_of(watch_objects_until(client, NODE, "", ready, READY_SECONDS), cluster.failed.wait())
         if cluster.failed.is_set():
             raise cluster.start_error()
@@ -73,8 +73,8 @@ async def wait_for_node_ports(
 ) -> list[tuple[str, int]]:
     """Waits until nodes, by default all, accept connections on a Service's TCP node ports.
 
-    A ready endpoint does not prove this, because the nodes may receive an EndpointSlice slightly later than a
-    client does. Returns each node's address with each port.
+    Waiting for a ready endpoint is not enough, because a node may receive the EndpointSlice later than the
+    caller does. Returns a (node address, node port) pair for each node and port.
 
     Raises: OrchestraError after ROLLOUT_SECONDS, the time that clients also allow for a workload's rollout.
     """

@@ -1,8 +1,11 @@
 """Represents an image while it is built or copied: its manifests, and where to get each of its blobs.
 
 An `ImageTree` is either one manifest or an index of further trees. Builds and archives produce it, and
-`transfers.py` uploads it to a registry. An image without a base image runs with the node's own Python and C
-library. So a `NodeTarget` has their versions besides a platform, as a node has them or an image needs them.
+`transfers.py` uploads it to a registry.
+
+Orchestra can build an image without a base image, which then runs with the node's own Python and C library.
+A `NodeTarget` is a platform, a Python version and a C library. It describes either what a node has, or what
+an image requires.
 """
 
 import json
@@ -68,10 +71,14 @@ class ImageTree(NamedTuple):
         return list(found.values())
 
     def with_target(self, target: NodeTarget | None) -> "ImageTree":
-        """Returns the image with a descriptor that names the platform, Python and C library of `target`."""
+        """Returns the image with a descriptor that requires `target`.
+
+        The descriptor's annotations name the required Python and C library.
+        """
         platform = target.platform if target else None
-        needs = target.to_labels() if target else {}
-        return self._replace(descriptor=self.descriptor._replace(platform=platform, annotations=needs))
+        annotations = target.to_labels() if target else {}
+        descriptor = self.descriptor._replace(platform=platform, annotations=annotations)
+        return self._replace(descriptor=descriptor)
 
     def image_for_node(self, node: NodeTarget) -> "ImageTree":
         """Returns the image of this index that a node would run; a manifest returns itself.
@@ -80,9 +87,10 @@ class ImageTree(NamedTuple):
         """
         if not self.images:
             return self
-        # `choose` returns the entry that best suits the platform of the node's kernel, among those whose
-        # required Python and C library the node has. "" is the index's media type, which `choose` ignores.
-        entry = Index("", tuple(each.descriptor for each in self.images)).choose(node.kernel, node)
+        index = Index(media_type="", manifests=tuple(each.descriptor for each in self.images))
+        # `node.kernel` is the platform of the node's kernel, such as linux/arm64. `choose` returns the best
+        # entry for that platform, and skips those that need a Python or a C library that `node` lacks.
+        entry = index.choose(platform=node.kernel, node=node)
         return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 
     async def config(self) -> dict[str, Any]:
@@ -91,9 +99,8 @@ class ImageTree(NamedTuple):
         if own.descriptor.media_type not in media_types.CONFIGS or own.descriptor.size > MANIFEST_BYTES_MAX:
             raise FormatError("it is not a container image")
         data = await own.get()
-        return load_object(
-            data if isinstance(data, bytes) else data.read_bytes(), "its config", MANIFEST_BYTES_MAX
-        )
+        config_json = data if isinstance(data, bytes) else data.read_bytes()
+        return load_object(config_json, what="its config", bytes_max=MANIFEST_BYTES_MAX)
 
 
 def canonical_json(document: object) -> bytes:

@@ -80,8 +80,8 @@ class Strategy(Generic[ObjectT]):
     # The next five attributes apply only to strict writes.
     # The fields of `metadata` that a write of the `status` subresource also updates.
     metadata_writable_via_status: tuple[str, ...] = CLIENT_METADATA_FIELDS
-    # The maximum number of JSON values in an object or a patch. It bounds the CPU time of a write, each stage
-    # of which takes a few microseconds per value.
+    # The most values (strings, numbers, lists, ...) in the JSON of an object or a patch. This bounds the CPU
+    # time of a write.
     values_max = 25_000
     # Whether an update of a missing object creates it (Kubernetes' AllowCreateOnUpdate).
     allows_create_on_update = False
@@ -90,8 +90,8 @@ class Strategy(Generic[ObjectT]):
     # Whether a delete without a propagation policy orphans the object's dependents.
     orphans_by_default = False
 
-    # What the object's name becomes a part of, such as "Pod names and hostnames". If set, creating an object
-    # whose name is not a DNS label causes a warning that quotes this text.
+    # If this is set, creating an object whose name is not a DNS label causes a warning. The text says where
+    # such a name causes trouble. For a Deployment it is "Pod names and hostnames".
     name_is_used_in = ""
     # For a kind that Orchestra stores but does not act on: the warning that each create and update returns.
     no_effect_warning = ""
@@ -101,8 +101,8 @@ class Strategy(Generic[ObjectT]):
     wide_columns: tuple[str, ...] = ()
     # When the output of `describe` ends with a section for the object's Events.
     describes_events: Literal["always", "if any", "never"] = "always"
-    # The texts for `explain` and OpenAPI, by message name and field name. The field "" describes the message
-    # itself.
+    # The texts for `explain` and OpenAPI, by protobuf message type and field: docs["PodSpec"]["nodeName"].
+    # The field "" describes the type itself.
     docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
 
     def set_defaults(self, obj: ObjectT) -> None:
@@ -138,8 +138,9 @@ class Strategy(Generic[ObjectT]):
     def validate_before_defaults(self, errors: "FieldErrors", obj: ObjectT, old: ObjectT | None) -> None:
         """Checks the object as the client sent it, for mistakes that defaulting would hide.
 
-        `set_defaults` or a `prepare_*` hook corrects these mistakes later. Kubernetes rejects them, and so
-        does a strict write; other writes get a warning. `old` is the stored object, or None in a create.
+        An example is an explicit "" in a field where `set_defaults` would replace it. Kubernetes rejects
+        that, and so does a strict write; other writes get a warning. `old` is the stored object, or None in
+        a create.
         """
 
     def validate(self, errors: "FieldErrors", obj: ObjectT) -> None:
@@ -162,7 +163,10 @@ class Strategy(Generic[ObjectT]):
         return ()
 
     def update_warnings(self, new: ObjectT, old: ObjectT) -> "Iterable[Violation]":
-        """Returns the warnings for an update. A workload repeats them only if its generation changes."""
+        """Returns the warnings for an update, which by default are those of `warnings`.
+
+        An object with a pod template gets none if the update leaves its metadata.generation unchanged.
+        """
         if self.pod_template(new) is not None and new.metadata.generation == old.metadata.generation:
             return ()
         return self.warnings(new)
@@ -174,7 +178,8 @@ class Strategy(Generic[ObjectT]):
     def kubernetes_path_translator(self, obj: ObjectT) -> "Callable[[str], str]":
         """Returns a function that converts a violation's field path to the path that Kubernetes reports.
 
-        Only kinds for which that path depends on the whole object override this.
+        CustomResourceDefinitions override this. If all their versions have the same schema, Kubernetes
+        reports its errors once below `spec`, and not below each of `spec.versions`.
         """
         return str  # The identity function for strings.
 

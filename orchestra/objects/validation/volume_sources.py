@@ -5,8 +5,8 @@ and rejects the same manifests as Kubernetes. Source: Kubernetes' validateVolume
 
 A *lenient* error is for a value that Orchestra 0.4.0 accepted. Such an error fails a write through the REST
 API, but a write through Orchestra's own gRPC API, or from inside the control plane, succeeds with a warning.
-`errors.with_kubernetes_path` is for an error that Kubernetes reports at another field path. REST clients get
-that path, and Orchestra's command line uses the field's real path to show the line in a manifest.
+`errors.with_kubernetes_path` makes REST clients see an error under the field path that Kubernetes reports,
+where that differs from the field's path in the manifest.
 
 `errors.check` passes a string to a function that returns an error message or None. Among those functions,
 `names.no_backsteps` rejects a path with a `..` component, and `names.local_path` also an absolute path.
@@ -41,7 +41,7 @@ _REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "azureDisk": ("diskName", "diskURI"),
     "vsphereVolume": ("volumePath",),
 }
-# The required fields of the types for which Orchestra 0.4.0 required none. Their errors may be lenient.
+# The same for the types whose required fields were first checked after Orchestra 0.4.0. See `ran_in_0_4`.
 _NEWLY_REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "cephfs": ("monitors",),
     "rbd": ("monitors", "image"),
@@ -74,9 +74,9 @@ def validate_source(
 ) -> str:
     """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
 
-    `ran_in_0_4` is true for a PersistentVolume, and for a pod's volume that no container mounts. With
-    Orchestra 0.4.0, such an object worked even if this source was invalid. So that its manifest can still be
-    applied, the checks that were added after 0.4.0 then report lenient errors.
+    `ran_in_0_4` makes the checks that were added after Orchestra 0.4.0 report lenient errors, so that a
+    manifest that worked in that release can still be applied. Callers set it for a PersistentVolume, and for
+    a pod's volume that no container mounts.
     """
     sources = [(field.name, source) for field, source in volume_source.ListFields()]
     if not sources:
@@ -95,12 +95,14 @@ def validate_source(
         if name in ("hostPath", "local"):
             source_errors.check(f"{item_path}.path", source.path, names.no_backsteps)
         elif name in _NEWLY_REQUIRED_FIELDS or name in _VALIDATORS:
+            # The one further check of NFS, that its path is absolute, is always lenient.
             rule_errors = source_errors.lenient if ran_in_0_4 or name == "nfs" else source_errors
             rule_errors.require_fields(item_path, source, *_NEWLY_REQUIRED_FIELDS.get(name, ()))
             if name in _VALIDATORS:
                 _VALIDATORS[name](rule_errors, source, item_path)
     if volume_source.hostPath.type:
-        rule_errors = errors if isinstance(volume_source, core.VolumeSource) else errors.lenient
+        is_pod_volume = isinstance(volume_source, core.VolumeSource)
+        rule_errors = errors if is_pod_volume else errors.lenient
         rule_errors.one_of(f"{path}.hostPath.type", volume_source.hostPath.type, _HOST_PATH_TYPES)
     return str(sources[0][0])
 

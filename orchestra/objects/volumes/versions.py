@@ -1,10 +1,9 @@
 """Version counters that show whether a PersistentVolume object is newer in the store or on a node's disk.
 
-When the cluster's store is restored from a backup, it goes back in time, and so do its resourceVersions. The
-volumes' data on the nodes does not. Each volume therefore counts its own changes in an annotation, and its
-nodes save the newest PersistentVolume object that they have received.
-`control.agents.reports.volume_recovery` compares the two versions, and repairs the store from a node's newer
-object.
+Orchestra can keep a volume's data on the disks of nodes. When the cluster's store is restored from a backup,
+it goes back in time, and so do its resourceVersions, but that data does not. Each PersistentVolume therefore
+counts its own changes in an annotation, and a node with its data saves the newest copy of the object that it
+has received. `control.agents.reports.volume_recovery` repairs the store if a node's copy is newer.
 """
 
 import re
@@ -15,7 +14,8 @@ from orchestra.pb import storage
 
 # These are annotations of a volume. VERSION has the form GENERATION.SERIAL; see `Version`.
 VERSION: Final = "orchestra.dev/version"
-# A notice for the user about what was recovered from a node's disk. It stays until a user removes it.
+# Tells the user what such a repair has found, for example that the store lacked the volume, or named the
+# wrong node for it. It stays until a user removes it.
 FOUND: Final = "orchestra.dev/found"
 # Why the volume's node cannot make the volume available.
 FAILURE: Final = "orchestra.dev/failure"
@@ -45,7 +45,7 @@ def advance(
 ) -> None:
     """Increments a volume's version in place, so that it is also newer than `beyond`.
 
-    `beyond` is another version of the same volume that the result must win against, such as a node's.
+    `beyond` is the version of another copy of the same object, such as the copy that a node has saved.
     `new_data` means that the volume's data was replaced or moved, which begins a new generation.
     """
     last = max(version_of(volume), beyond or version_of(volume))

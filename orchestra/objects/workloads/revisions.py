@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps
 
-# The keys of annotations: a ReplicaSet's revision number, the reason for a change, and the time in a pod
-# template by which `rollout restart` forces a new revision.
+# The keys of the annotations with a ReplicaSet's revision number, and with the reason for a change.
 REVISION = "deployment.kubernetes.io/revision"
 CHANGE_CAUSE = "kubernetes.io/change-cause"
+# `rollout restart` sets this annotation of the pod template to the current time, to force a new revision.
 RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
 
 

@@ -24,10 +24,10 @@ class MemberIdentity:
     cluster_id: str
     member_id: str
     name: str
-    # The Raft state with which the data directory was created: a log index, its term and the group's members,
-    # as an encoded `raft.SnapshotMark`. If there is no usable snapshot, the member starts from this state
-    # with an empty store. The index is 0 unless the directory was restored from a backup. In that case the
-    # member refuses to start without a snapshot, because the backup's data is not in its log.
+    # Where Raft starts if there is no usable snapshot: a log index, its term and the group's members, encoded
+    # together. The index is normally 0, and the member then replays its log into an empty store. In a
+    # directory that was restored from a backup the index is higher, and the data up to it exists only in
+    # snapshots. Such a member refuses to start if it has none.
     beginning: bytes = b""
 
     def header(self, magic: bytes, first_index: int) -> FileHeader:
@@ -65,7 +65,7 @@ def load_identity(disk: Disk, directory: Path) -> MemberIdentity | None:
         return None
     try:
         fields = json.loads(disk.read(path))
-        # Format 1 has no such field.
+        # A file without a "format" field has format 1.
         file_format = int(fields.get("format", 1))
         identity = MemberIdentity(
             fields["cluster_id"],

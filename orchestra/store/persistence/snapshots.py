@@ -2,10 +2,10 @@
 
     file header, CHUNK record, CHUNK record, …, END record
 
-`records.py` defines the header and the records. A record's `index` is its position in the file, counted from
-1. Every other index in this module is that of an entry in the Raft log. Each record begins with a "head" of
-fixed size, which gives its length. The chunks are opaque here. The END record contains a BLAKE2b digest of
-everything before it. A backup file of the cluster begins with a snapshot in the same format.
+`records.py` defines the file header and the records. Each record begins with a fixed-size prefix, its "head",
+which gives its length. A record's `index` is its position in the file, counted from 1. Every other index in
+this module is that of an entry in the Raft log. The chunks are opaque here. The END record contains a BLAKE2b
+digest of everything before it. A backup file of the cluster begins with a snapshot in the same format.
 
 `Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
 of its Raft group. They are written into the header, and reading another member's file raises WrongIdentity.
@@ -48,7 +48,7 @@ DIGEST_BYTES = 32
 # A snapshot file is synced each time this many bytes have been written, because one large sync at the end
 # would delay the syncs of the Raft log.
 _SYNC_BYTES = 4 * 1024 * 1024
-# The most zero bytes that may follow the END record in a backup.
+# The most zero bytes after the END record. A backup from `etcdctl snapshot save` is padded to whole pages.
 _PADDING_BYTES_MAX = 4096
 # The advice at the end of the message of a Damaged error.
 _REMEDY = "Remove the file to start from the previous snapshot, if the log still reaches back that far."
@@ -235,8 +235,8 @@ class Snapshots:
     def prune(self) -> int:
         """Removes all but the newest KEPT_SNAPSHOTS snapshots and those being read.
 
-        Returns the index of the older of the two newest snapshots, up to which the log is no longer needed.
-        Returns 0 if there are fewer than two.
+        Returns the index of the second newest snapshot, or 0 if there are fewer than two. The caller may drop
+        the log up to that index. The later entries are needed in case the newest snapshot is damaged.
         Raises: DiskFailed.
         """
         indices = self.indices()
@@ -252,7 +252,7 @@ class Snapshots:
 
 
 def read_header(disk: Disk, path: Path, remedy: str = _REMEDY) -> FileHeader:
-    """Reads the header of any member's snapshot file. Raises: Damaged, DiskFailed."""
+    """Reads the header of any member's snapshot file. Raises: Damaged (with `remedy`), DiskFailed."""
     header = decode_header(_read(disk, path, 0, HEADER_BYTES))
     if header is None:
         raise Damaged(path, 0, "the checksum of the file's header does not match", remedy)
@@ -265,8 +265,8 @@ def read_chunks(
     """Yields the chunks of a snapshot file, one at a time, and checks the digest after the last one.
 
     identity: the member that the file must belong to, or None to accept any.
-    end: the offset at which the snapshot ends, including any padding with zeros. With None, the file must end
-        right after the END record.
+    end: for a backup file, which has more data after the snapshot: the offset at which the snapshot and its
+        padding end. With None, the file must end right after the END record.
 
     Raises: Damaged, WrongIdentity, DiskFailed.
     """
@@ -282,9 +282,8 @@ def read_chunks(
         if length is None:
             raise Damaged(path, offset, "the checksum of a chunk's head does not match", remedy)
         data = head + _read(disk, path, offset + HEAD_BYTES, length)
-        # The reader starts at offset 0 and expects this record index. At an invalid record, it stops and
-        # describes the damage in `fault`.
-        reader = RecordReader(data, 0, expected)
+        # At an invalid record, the reader stops and describes the damage in `fault`.
+        reader = RecordReader(data, offset=0, first_index=expected)
         record = next(reader, None)
         if record is None or record.index != expected:
             problem = reader.fault.problem if reader.fault else "a chunk is missing"

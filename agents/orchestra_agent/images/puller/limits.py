@@ -11,8 +11,8 @@ from orchestra.base.errors import OrchestraError
 # The most layers of an image. This is the limit of overlayfs, and therefore of containerd. Docker builds
 # images of at most 127 layers.
 LAYERS_MAX: Final = 500
-# The mount options of an overlay name all layers, and must fit into one memory page. In an image with more
-# layers than this, the lowest layers are merged into one directory.
+# The most directories in one overlay mount, whose options name them all and must fit into one memory page.
+# If an image has more layers, its lowest layers are combined into one directory.
 MOUNTED_LAYERS_MAX: Final = 200
 LAYER_BYTES_MAX: Final = 128 << 30
 # A layer may unpack to this many bytes, plus `_EXPANSION_MAX` times its compressed size.
@@ -49,7 +49,7 @@ def check_bytes(unpacked: int, compressed: int) -> None:
 def check_length(length: int) -> None:
     """Raises LayerRejected if the total length of a layer's files, including sparse holes, is too large.
 
-    The holes take no space now, but a later copy of a file may fill them.
+    Holes take no disk space when they are unpacked, but a program that copies the file may write them out.
     """
     if length > LAYER_BYTES_MAX:
         raise LayerRejected(f"its sparse files are longer than {LAYER_BYTES_MAX >> 30} GiB")

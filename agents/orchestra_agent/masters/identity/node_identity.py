@@ -55,8 +55,9 @@ class NodeIdentity:
     """The node's credentials, with which it joins a cluster and dials the masters.
 
     A node that has joined never falls back to plain text, because a fake master could then run programs on
-    the node. There is one exception: if the node's cluster on this machine is replaced by an open cluster,
-    the node accepts the new master, provided that it runs as root or as the same Unix user as the agent.
+    the node. There is one exception, for a node without a join string whose master is on the same machine.
+    If an open cluster now runs at that master's address, the node accepts it, provided that the master's
+    process belongs to root or to the agent's Unix user.
     """
 
     def __init__(self, settings: AgentSettings) -> None:
@@ -64,15 +65,15 @@ class NodeIdentity:
         self.files = IdentityFiles(settings.data_dir)
         # None until the node has joined, and in an open cluster.
         self.tls: Tls | None = None
-        # What is stored about the last join: the node's `name`, `joined_by` (its `_joined_by` at that time),
-        # the `version` of the stored authorities, and the addresses of the `masters`.
+        # What is stored about the last join: the node's `name`, `joined_by` (see `_joined_by` below), the
+        # `version` of the stored authorities, and the addresses of the `masters`.
         self.state = JoinState()
         # The stub for the Identity service on the session's connection, if that has TLS. The agent also
         # requests its pods' ServiceAccount tokens through it.
         self.calls: IdentityAsyncStub | None = None
         self._settings = settings
-        # Identifies the configured way to join: the public id of the join token, or else the masters'
-        # addresses. If a token's id differs from `state.joined_by`, the user has given the node a new token.
+        # The public id of the configured join token or, without a token, the masters' addresses. A join saves
+        # it as `state.joined_by`, so that a restarted agent can tell whether it has been given a new token.
         self._joined_by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
         # By master address: the open channel, and whether it uses TLS.
         self._channels: dict[str, tuple[Channel, bool]] = {}
@@ -135,8 +136,8 @@ class NodeIdentity:
             await _check_listening(master)
             await self._join(master)
         has_tls = self.tls is not None
-        # `_load` renames a folder with damaged credentials by adding SUFFIX. Such a folder shows that the
-        # node has joined before, so it must not fall back to plain text.
+        # `move_aside` (see `_load`) appends SUFFIX to the name of a folder with damaged credentials. If such
+        # a folder exists, the node has joined before, so it must not fall back to plain text.
         if not has_tls and not self._joins_locally and self.files.folder.with_suffix(SUFFIX).exists():
             raise ConnectionRefusedError(
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
@@ -192,7 +193,7 @@ class NodeIdentity:
         settings = self._settings
         join = self._settings.join
         # Without a join string nothing authenticates the master. So a node that has already joined a cluster
-        # accepts only a master that runs as the agent's Unix user.
+        # accepts only a master that runs as root or as the agent's Unix user.
         only_own_master = self.tls is not None and join is None
         arguments = JoinArguments(
             str(settings.data_dir),
@@ -211,12 +212,13 @@ class NodeIdentity:
             self._must_join = self.tls is None and (join is not None or self._joins_locally)
             if outcome == JoinExitCode.REFUSED and join is not None and self.tls is None:
                 self._refusals[master] = why
-                # UNTRUSTED is the message for a master's certificate that is not trusted. That may only mean
-                # one wrong address, so wait until all masters have failed.
+                # UNTRUSTED means that the master's certificate is not from the join string's authority.
+                # Perhaps only this address is wrong, so give up only once every master has failed.
                 if causes.UNTRUSTED not in why or self._refusals.keys() >= set(settings.masters):
                     self._permanently_refused.set()
             return why or f"joining has failed with exit code {outcome}"
         if outcome == JoinExitCode.OPEN_CLUSTER:
+            # Without its state file, the node counts as not joined, and `_load` loads no certificate.
             self.files.state.unlink(missing_ok=True)
         else:
             log.info("joined the cluster", master=master, node=settings.name)
@@ -227,7 +229,7 @@ class NodeIdentity:
     async def fail_if_refused(self, *, has_pods: bool) -> None:
         """Raises OrchestraError once the join string is permanently rejected, which stops the agent.
 
-        It never returns, and it does not raise on a node that has pods, so that those keep running.
+        On a node that has pods it waits forever instead, so that the pods keep running.
         """
         try:
             await self._permanently_refused.wait()
@@ -240,7 +242,7 @@ class NodeIdentity:
                 self._joining.cancel()
 
     async def remember_masters(self, registration: Registration) -> None:
-        """Stores each change of the masters' addresses, for a restarted agent and for pods. Never returns.
+        """Saves the masters' addresses in `state` and on the disk whenever they change. Never returns.
 
         `registration.master` is the address of the master that last accepted the agent, and `masters` is the
         list of all masters that the agent got from it. `version` counts the changes of `registration`.
@@ -289,7 +291,7 @@ class NodeIdentity:
         channel, has_tls = self._channels[master]
         calls: IdentityAsyncStub = stub(channel, pb.DESCRIPTOR.services_by_name["Identity"])
         if not has_tls:
-            # The cluster is open. An answer means that it has been secured, and that the node can join now.
+            # The cluster is open. Renew answers only once TLS is being turned on, and the node can then join.
             async for _ in calls.Renew(pb.RenewRequest()):
                 self._must_join = self.tls is None
                 await self._join(master)
@@ -298,8 +300,8 @@ class NodeIdentity:
             return
         self.calls = calls
         while True:
-            # A Renew call confirms that this node has switched to the current authorities. So first replace
-            # the pods' tokens, which may still be signed with the key of a previous authority.
+            # The master records the `version` in a Renew request as the authorities that this node uses. So
+            # first replace the pods' tokens, which may still be signed with the key of an older authority.
             await renew_tokens()
             async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
                 if not issued.certificate:

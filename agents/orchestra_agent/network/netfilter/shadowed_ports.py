@@ -1,8 +1,8 @@
 """Warns when a Service's node port shadows a program that listens on the same port of the machine.
 
-The nftables rules intercept the packets first, so such a program gets no clients and sees no error. The agent
-(the node daemon, like the kubelet) runs this check while the node has a pod network. The agent serves some
-node ports without nftables, through its "userspace proxy", which listens on them and relays the connections.
+The nftables rules intercept the packets first, so such a program gets no clients and sees no error. The node
+agent (Orchestra's kubelet and kube-proxy) runs this check. It serves some node ports without nftables,
+through its "userspace proxy", which listens on them and relays the connections.
 """
 
 import asyncio
@@ -21,8 +21,8 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 # The sockets are polled, because the kernel has no notification for a new listening socket.
 _POLL_SECONDS: Final = 60.0
-# Each scan is delayed by this time. Services often arrive in bursts, and the agent's userspace proxy may
-# still be closing its own sockets for node ports that the kernel has taken over.
+# Each scan is delayed by this time, because Services often arrive in bursts. Also, when a node port moves
+# from the userspace proxy to nftables, the proxy needs a moment to close its listening socket.
 _SCAN_DELAY_SECONDS: Final = 0.5
 
 # A node port's protocol and number.
@@ -33,8 +33,8 @@ class ShadowedPortReporter:
     """Compares the node ports with the machine's listening sockets, and records an Event for each conflict.
 
     `catalog` has the cluster's Services and their EndpointSlices (`slices`). `layout` returns the node's
-    name, address and address ranges, or None if it has no pod network. `record_event` records an Event about
-    a Service, whose type, reason and message are in a `RecordEvent`.
+    name and address, or None if its pods use the host's network, in which case nothing is reported.
+    `record_event` records an Event about a Service, whose type, reason and message are in a `RecordEvent`.
     """
 
     def __init__(
@@ -81,6 +81,7 @@ class ShadowedPortReporter:
         address = str(layout.address)
         now = asyncio.get_running_loop().time()
         sockets = await asyncio.to_thread(listening_sockets)
+        # A socket that is bound to a wildcard address also listens on the node's address.
         in_use = {(each.protocol, each.port) for each in sockets if each.listens_on(address)}
         conflicts = [
             (key, port) for key, ports in self._node_ports.items() for port in sorted(ports & in_use)

@@ -2,10 +2,15 @@
 
 That takes a hundredth of the time of running the nft program. `installer.py` uses it.
 
-The kernel takes a set element as a netlink attribute with its key, and optionally a second attribute. So an
-`Element` is (key, type of the second attribute, bytes of the second attribute). The type is VALUE for a map's
-value, LAST_KEY for the end of a port range, FLAGS for flags, or NOTHING if there is only the key. A
-`SetChange` is (name of a set, True to add or False to delete, elements). A netlink `Request` is (message
+An `Element` of a set is sent as a netlink attribute with its key, optionally followed by a second attribute.
+It is the tuple (key, type of the second attribute, bytes of the second attribute), in one of these forms:
+
+    (key, NOTHING, b"")             a plain key
+    (key, VALUE, value)             an entry of a map
+    (first key, LAST_KEY, last key) a range of ports
+    (key, FLAGS, flags)             the end of a range of IP addresses, whose start is a separate element
+
+A `SetChange` is (name of a set, True to add or False to delete, elements). A netlink `Request` is (message
 type, flags, body).
 
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
@@ -43,16 +48,15 @@ _HEADER: Final = bytes((INET, 0, 0, 0))
 _ATTRIBUTE_HEADER_BYTES: Final = 4
 _MESSAGE_HEADER_BYTES: Final = 16
 _BATCH_OVERHEAD_BYTES: Final = 64
-# The elements of one message must fit an attribute, which holds 64 KiB. An IP address range takes two
-# consecutive elements, its start and its end. The number is even, so that they stay in one message.
+# The most elements in one message. They must fit into one attribute, which holds 64 KiB. The number is even,
+# so that the start and the end of a range of IP addresses stay in the same message.
 _PER_MESSAGE: Final = 400
 
 
 class SetsConnection(Netlink):
     """A netlink connection to nftables, in the network namespace of the thread that created it.
 
-    It stays open, because closing such a socket blocks until the kernel has cleaned up after its
-    transactions.
+    Keep it open between changes: close() blocks until the kernel has cleaned up after past transactions.
     """
 
     def __init__(self) -> None:
@@ -139,8 +143,9 @@ def _request(table: str, name: str, is_added: bool, elements: Sequence[Element])
 def _element_headers(key_size: int, second_type: int, second_size: int) -> tuple[bytes, bytes]:
     """Returns the headers that precede an element's key, and those that precede its second attribute's bytes.
 
-    They do not depend on the contents, so they are cut out of an element full of zeros, once. Both sizes must
-    be multiples of 4, so that there is no padding.
+    The headers depend only on the arguments. So this encodes a dummy element whose key and second attribute
+    are zeros, and slices the headers out of it. Both sizes must be multiples of 4, so that there is no
+    padding.
     """
     second = b""
     if second_type in (VALUE, LAST_KEY):

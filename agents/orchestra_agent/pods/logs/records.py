@@ -20,7 +20,7 @@ _TEXT = slice(HEADER_BYTES, None)
 
 
 def _lines(chunk: bytes) -> list[bytes]:
-    # This is three times as fast as split(), which examines one byte at a time.
+    # This is three times as fast as bytes.split().
     lines = BytesIO(chunk).readlines()
     return lines if chunk.endswith(b"\n") else lines[:-1]
 
@@ -41,7 +41,7 @@ def text_of(records: Sequence[bytes]) -> bytes:
 
 
 def _all_text(chunk: bytes) -> bytes:
-    """Returns the text of a chunk. Truncated records are rare, so they are filtered only after an error."""
+    """Returns the text of a chunk. For speed, it looks for truncated records only if `text_of` fails."""
     try:
         return text_of(_lines(chunk))
     except IndexError:

@@ -28,9 +28,10 @@ class RenewableTokens(Protocol):
 class NodeTokens:
     """The tokens of all pods of the node.
 
-    `identity` has the node's credentials and its connection to a master, or is None for a node without
-    masters, as in tests. `identity.state` is an immutable record that includes the cluster's certificate
-    authorities and the masters' addresses. Whenever that record changes, all tokens count as outdated.
+    `identity` has the node's credentials, or is None if the node agent runs without a control plane, as in
+    tests. `identity.state` is an immutable record that is replaced when the cluster's CA certificates or the
+    masters' addresses change. Both are written into files beside a pod's token, so after such a change every
+    pod's tokens are fetched and written again.
     """
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:

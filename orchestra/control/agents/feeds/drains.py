@@ -7,7 +7,7 @@ kube-proxy does. On connecting, it gets a *snapshot* of all EndpointSlices, and 
 - The *version* counts the changes of EndpointSlices. Each agent acknowledges the version that it has applied.
 - A pod is *listed* while an EndpointSlice has it as a ready endpoint, or while it is a stand-in.
 - A *stand-in* is a terminating pod that still gets a Service's connections, because the Service has no ready
-  endpoint. Only a pod that its controller replaces without waiting for it to stop can be a stand-in.
+  endpoint until the pod's replacement is ready. The caller decides which pods are stand-ins.
 - A pod's *drain* is the wait between its deletion and its stop. It has nothing to do with `kubectl drain`.
 - A pod is *drained* when it is no longer listed, and every connected agent has applied the version that
   unlisted it. It is also drained at its deadline, after WAIT_NS_MAX. The deadline is later in a large
@@ -64,7 +64,7 @@ class Drains:
 
     def __init__(self) -> None:
         self.version = 0
-        # The last version that unlisted a pod. No drain waits for the acknowledgement of a later version.
+        # The most recent version that unlisted a pod. When it rises, the caller sends the changes urgently.
         self.last_withdrawal = 0
         # By pod uid: in how many slices the pod is ready, plus for how many Services it is a stand-in.
         self._listed: Counter[str] = Counter()
@@ -130,7 +130,8 @@ class Drains:
     def _forget_unlisted(self) -> None:
         """Drops the oldest entries of `_unlisted_at` beyond UNLISTED_MAX.
 
-        `pod_gone` normally removes a pod's entry. The entry leaks if the pod is unlisted only after that.
+        `pod_gone` normally removes a pod's entry. But an EndpointSlice may drop a pod after `pod_gone` was
+        called for it, and the entry that is added then would otherwise stay forever.
         """
         while len(self._unlisted_at) > UNLISTED_MAX:
             uid = next(iter(self._unlisted_at))
@@ -187,13 +188,14 @@ class Drains:
         """Starts the drain of a pod that has got its deletionTimestamp. Further calls for it do nothing.
 
         Args:
-            until_deadline: always wait until the deadline. This is for a pod that was terminating before this
-                control plane server became the leader, because agents that have not connected to it yet may
-                route to the pod.
-            awaits_slice: also wait for an EndpointSlice that has the pod as terminating. This is for a ready
-                pod that no slice has yet: a lagging EndpointSlice controller may still add it as ready.
-            delay_ns: is added to WAIT_NS_MAX. In a large cluster, a change may wait this long before it is
-                sent to the agents.
+            until_deadline: always wait until the deadline. This is for a pod that was already terminating
+                when this control plane server became the leader. Agents connect to the leader, and those
+                that have not reconnected yet may still route to the pod.
+            awaits_slice: also wait until an EndpointSlice has the pod as terminating, or drops it. This is
+                for a pod that became ready just before its deletion, and is in no slice yet. The
+                EndpointSlice controller may not have seen the deletion, and may still add the pod as ready.
+            delay_ns: postpones the deadline. It is the longest time for which the rate limit (see the
+                module's docstring) can hold back a change.
         """
         if uid in self._drains:
             return []
@@ -265,6 +267,6 @@ class Drains:
     def _stop_waiting(self, uid: str) -> None:
         self._waiting.pop(uid, None)
         self._awaiting_slice.discard(uid)
-        # An agent that never acknowledges must not make the heap grow.
+        # Pop the entries of pods that no longer wait. They would pile up if an agent never acknowledged.
         while self._awaiting_agents and self._awaiting_agents[0][1] not in self._waiting:
             heapq.heappop(self._awaiting_agents)

@@ -5,7 +5,8 @@ Both controllers call `ensure` at the start of a reconcile, and `truncate` at it
 in `plans/controller_revisions.py`.
 
 The "owner" is the workload, and a `Key` is its namespace and name. `Dependents` finds and adopts an owner's
-revisions. `OwnWrites` makes writes, and lets the next reconcile wait until its cache has them.
+revisions. `OwnWrites` creates, updates and deletes objects, and records each write under the owner's key, so
+that the owner's next reconcile can wait until the informers have seen it.
 """
 
 from collections.abc import Container, Sequence
@@ -36,8 +37,7 @@ class RevisionHistory:
     ) -> None:
         self._writes = writes
         self._dependents = Dependents(context, kind, CONTROLLER_REVISION, queue, writes)
-        # The informer of revisions. The controller must list it among its informers, and wait for its own
-        # writes to appear in it.
+        # The informer of ControllerRevisions. The controller includes it in its `informers` attribute.
         self.cache = self._dependents.cache
 
     async def ensure(self, owner: apps.StatefulSet | apps.DaemonSet) -> list[apps.ControllerRevision]:

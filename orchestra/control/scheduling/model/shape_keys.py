@@ -13,7 +13,8 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 
 from orchestra.pb import core
 
-# For each of these message types, the only fields that an excerpt keeps. Of a Time, only its presence counts.
+# For each of these message types, the only fields that an excerpt keeps. A Time keeps none, so an excerpt
+# shows whether deletionTimestamp is set, but not its value.
 _KEPT_FIELDS: Final = {
     "ObjectMeta": ("namespace", "labels", "annotations", "ownerReferences", "deletionTimestamp"),
     "OwnerReference": ("uid", "controller"),
@@ -24,8 +25,8 @@ _KEPT_FIELDS: Final = {
     "PodCondition": ("type", "reason"),
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
-# For each of these message types, the fields that an excerpt drops. A field whose type is in neither table is
-# kept whole, with everything inside it.
+# For each of these message types, the fields that an excerpt drops. A message whose type is in neither table
+# is kept whole. Pod drops no field, and is listed only to show that its parts are reduced.
 _DROPPED_FIELDS: Final = {
     "Pod": (),
     "PodSpec": ("nodeName", "hostname"),
@@ -43,7 +44,8 @@ def _add_excerpt_type(message: Any, file: FileDescriptorProto) -> None:
         if not is_kept or field.name in _DROPPED_FIELDS.get(message.name, ()):
             continue
         copied = excerpt_type.field.add(name=field.name, number=field.number, type=field.type)
-        # On the wire, a singular field is like a repeated one with one item, so all can be declared repeated.
+        # On the wire, a singular field looks like a repeated field with one item. So declaring every field as
+        # repeated works for both.
         copied.label = FieldDescriptorProto.LABEL_REPEATED
         if field.message_type is None:
             continue

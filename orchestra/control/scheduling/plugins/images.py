@@ -14,9 +14,9 @@ from orchestra.control.scheduling.plugins.spreading import sibling_counter
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
 
-# Kubernetes scales its score of up to 100 by the fraction of nodes that have the image, so that pods do not
-# pile up on one node. One node's pull then changes the scores of other nodes too. To avoid that, this plugin
-# always scales by one third.
+# Kubernetes multiplies its score of up to 100 by the fraction of nodes that have the image, so that pods do
+# not pile up on one node. This plugin uses the constant 1/3 instead of that fraction, so that a node's score
+# does not change when another node pulls the image.
 MAX_SCORE = 33
 # Kubernetes' thresholds: the total image sizes at which the score begins, and at which it is highest.
 _BYTES_MIN = 23 << 20
@@ -53,8 +53,9 @@ class ImageLocality:
                     )
                     uncounted &= ~union(sizes.values())
         if len(by_bytes) == 1:
+            # All candidates have the same number of bytes, so none is preferred.
             return {}
-        # The nodes that have a pod of the same owner.
+        # "Siblings" are the pods of the same owner, and `occupied` is the set of nodes that have one.
         with_replica = sibling_counter(view, shape).occupied if shape.owner else 0
         bytes_max = _BYTES_MAX_PER_IMAGE * len(shape.images)
         return map_values(

@@ -30,8 +30,8 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
     NodeAffinity(),
     # Rejects a node whose container runtime lacks a feature that the pod's security context requires.
     NodeIsolation(),
-    # Rejects a node that has no pod network, if the pod must not fall back to the host's network: it sets
-    # net.* sysctls, or its namespace enforces the Pod Security level baseline or restricted.
+    # Some Orchestra nodes run all pods in the host's network. This rejects such a node if the pod sets net.*
+    # sysctls, or if its namespace enforces the Pod Security level baseline or restricted.
     NodePodNetwork(),
     # Rejects a node that cannot enforce NetworkPolicies, if one selects the pod.
     NodePolicies(),
@@ -41,8 +41,9 @@ CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
 # These reject a node because of the pods in its topology domain.
 INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAffinity())
 
-# (plugin, weight). A plugin that kube-scheduler also has gets the same weight as there. The search for the
-# best node is quickest if the plugins are sorted by descending weight. A pod's "owner" is its controller.
+# (plugin, weight). A plugin that kube-scheduler also has gets the same weight as there. Keep them sorted by
+# descending weight, so that the scheduler can rule out low-scoring nodes early. A pod's "owner" is its
+# controller.
 SCORES: tuple[tuple[ScorePlugin, int], ...] = (
     # Prefers nodes on which no pod of the same owner has failed lately. Its weight exceeds the sum of all
     # others, so a node with such a failure is the last resort.
@@ -55,8 +56,9 @@ SCORES: tuple[tuple[ScorePlugin, int], ...] = (
     (OwnerSpread(), 2),
     (ZoneSpread(), 1),
     (ImageLocality(), 1),
-    # The sum of these two is Kubernetes' LeastAllocated. The first prefers the node of whose cpu and memory
-    # the pod would take the smallest share, and the second the node with the largest free share.
+    # Kubernetes' LeastAllocated score is split into the last two plugins. This one prefers the node where the
+    # pod's requests are the smallest fraction of the cpu and memory.
     (ShareTaken(), 1),
+    # Prefers the node where the largest fraction of the cpu and memory is free before the pod is added.
     (FreeShare(), 1),
 )

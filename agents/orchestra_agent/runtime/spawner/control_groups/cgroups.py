@@ -6,9 +6,11 @@ This code runs in the spawner, the process that starts containers for the agent 
 
 NODE is the node's tag (a random number), POD is a uid, and RUN numbers a container's restarts. cgroup v2 has
 one hierarchy; v1 has one for each controller, with the same names in all. Because the node's cgroup is below
-the agent's, the agent's limits apply to pods too. But v2 forbids children with limits below a cgroup that has
-processes. So there the node's cgroup is at the top of the hierarchy, unless systemd has delegated the agent's
-cgroup. In that case the agent's processes move to a leaf beside the node's cgroup.
+the agent's, the agent's limits apply to pods too.
+
+In v2, a cgroup that has processes cannot have children with limits. So the agent's processes first move into
+a new child, a sibling of the node's cgroup. If that fails, or if the agent runs as root in a cgroup that
+systemd has not delegated, the node's cgroup is created at the top of the hierarchy instead.
 
 `cgroupfs` reads and writes the cgroups' files. Its `make` creates a cgroup and any missing parents, and its
 CONTROLLERS are those of v1 in which every container gets a cgroup. `device_rules` restricts a cgroup to a
@@ -71,10 +73,11 @@ class Cgroups(Serializable):
     """The cgroups of one node. A `group` is a path below the node's cgroup: `POD` or `POD/CONTAINER.RUN`."""
 
     # To upgrade, the spawner serializes this object, and its new version loads the result (see `state.py`).
-    # The class and some attributes were renamed, and are still serialized under the old names given here.
-    # The attributes of `hierarchies` (PARTS) are serialized as if they were this object's own.
+    # The class's name in the serialized form, which must not change.
     STATE_NAME = "Groups"
+    # Maps an attribute to its name in the serialized form, where the two differ.
     STATE_FIELDS: ClassVar = {"missing": "why_not", "can_fork_into": "bears", "_node_groups": "_places"}
+    # The attributes of `self.hierarchies` are serialized as if they were this object's own.
     PARTS = ("hierarchies",)
 
     def __init__(self) -> None:
@@ -92,9 +95,8 @@ class Cgroups(Serializable):
         self._devices = ""
         # The groups of the containers that share the cgroup _DEFAULT_DEVICES in that controller.
         self._share_devices: set[str] = set()
-        # All hierarchies of the machine, including those that enforce no limits, such as cpuset. In those, a
-        # container normally stays in the agent's cgroup. It gets its own if it is privileged or has
-        # CAP_SYS_ADMIN, or if its Kubernetes namespace enforces a Pod Security level.
+        # All hierarchies of the machine. It manages the cgroups that some containers, such as privileged
+        # ones, also get in the hierarchies that Orchestra does not use for limits, such as cpuset.
         self.hierarchies = Hierarchies()
 
     @classmethod
@@ -150,11 +152,11 @@ class Cgroups(Serializable):
 
         `top` is the mount point of the hierarchy, and `own` is the agent's cgroup.
         """
-        # Every cgroup except the machine's root cgroup has the file cgroup.type. So if `top` has it, the
-        # agent runs in a container. `is_host_root` is about the user: uid 0 outside any user namespace.
-        may_use_own = (
-            not syscalls.is_host_root() or cgroupfs.is_delegated(own) or os.path.exists(f"{top}/cgroup.type")
-        )
+        # Every cgroup except the machine's root cgroup has the file cgroup.type.
+        is_in_container = os.path.exists(f"{top}/cgroup.type")
+        # The agent is rootless unless it has uid 0 outside any user namespace.
+        is_rootless = not syscalls.is_host_root()
+        may_use_own = is_rootless or cgroupfs.is_delegated(own) or is_in_container
         parents = (own, top) if may_use_own and own != top else (top,)
         for parent in parents:
             try:
@@ -181,9 +183,9 @@ class Cgroups(Serializable):
         `deny_devices` needs the devices controller of v1. The others are needed to mount /sys/fs/cgroup in
         containers.
         """
-        # `every` includes the hierarchies that Orchestra does not use for limits.
+        # With `every`, the result has all hierarchies, including those that enforce no limits.
         own = cgroupfs.own_groups("/proc/self", every=True)
-        self.hierarchies.find(own, self._node_groups, node_group(node_tag))
+        self.hierarchies.find(agent_groups=own, node_groups=self._node_groups, name=node_group(node_tag))
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:
             self._devices = f"{own[cgroupfs.DEVICES][1]}/{node_group(node_tag)}"
 
@@ -200,6 +202,7 @@ class Cgroups(Serializable):
                 self.make(group, {})
                 device_rules.attach_program(self._path("", group), rules)
             elif self._devices and may_share and tuple(rules) == device_rules.DEFAULT:
+                # Only the first such container creates the shared cgroup and writes its rules.
                 device_rules.make_once(f"{self._devices}/{_DEFAULT_DEVICES}", rules)
                 self._share_devices.add(group)
             elif self._devices:
@@ -283,8 +286,8 @@ class Cgroups(Serializable):
 
     def _limit_memory(self, path: str, limit: int, group: str) -> None:
         if self.version == 2:
-            # Usage is checked only if the limit is lowered. It can be above an unchanged limit too, and that
-            # must not raise an error, which would keep the caller from changing the CPU limit.
+            # Only a lowered limit is checked against the usage. A caller that changes only the CPU limit also
+            # passes the current memory limit, and that must not fail.
             before = cgroupfs.read_number(f"{path}/memory.max")
             is_lowered = limit and (not before or limit < before)
             if is_lowered and cgroupfs.read_number(f"{path}/memory.current") > limit:
@@ -365,8 +368,8 @@ class Cgroups(Serializable):
     def thaw(self, group: str) -> None:
         """Thaws a container, because in cgroup v1 a frozen process does not die.
 
-        Its cgroup may have been frozen for the copying of a volume, and a container engine in it may have
-        frozen child cgroups.
+        Orchestra freezes a container while it copies one of its volumes. The container may also have frozen
+        child cgroups itself, if it runs Docker, for example.
         """
         if freezer := self._node_groups.get("freezer"):
             for folder, _, _ in os.walk(f"{freezer}/{group}"):
@@ -385,7 +388,8 @@ class Cgroups(Serializable):
         """Removes the cgroup of a container that has ended. Returns whether it had an OOM kill."""
         oom_killed = self.oom_kills(group) > 0
         if self.version == 1:
-            # The kernel keeps a removed cgroup for a while, and its quota would prevent lowering the pod's.
+            # v1 refuses to lower a pod's CPU quota below that of a child cgroup, and a removed child still
+            # counts for a while. So clear the container's quota first.
             with contextlib.suppress(OSError):
                 self.limit(group, {"cpu_limit": 0})
         self.remove(group)

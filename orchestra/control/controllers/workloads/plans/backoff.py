@@ -2,9 +2,9 @@
 
 A node may reject a pod or evict it at once, or a client may delete each new pod. The replacement will
 probably end the same way, so it is *held* for a while: 1 s, 2 s, 4 s … 5 min, like the restart of a crashing
-container in Kubernetes. Each such wait is a *round*. The first few replacements are not held. Nor are the
-replacements of older pods, or of pods whose node was lost after their creation. For a DaemonSet, every failed
-pod counts whatever its age, and the waits grow to 15 min.
+container in Kubernetes. Each such wait is a *round*. The first few replacements are not held. Nor is the
+replacement of a pod that lived for 10 s or more, or whose node became not ready after the pod was created.
+For a DaemonSet, a failed pod causes a wait whatever its age, and the waits grow to 15 min.
 
 The workload controllers call these pure functions. The *owner* is the workload. Times are monotonic, except
 for `wall_ns`.
@@ -27,7 +27,7 @@ WAIT_MAX_NS = 300 * NS_PER_SECOND
 FAILURE_WAIT_MAX_NS = 900 * NS_PER_SECOND
 FAILURE_MEMORY_NS = 2 * FAILURE_WAIT_MAX_NS
 CAUSE_LENGTH_MAX = 300
-# Before any replacement is held, this many are created at once, or one for each replica if that is more.
+# The first max(this number, the owner's replicas) pods that end early are replaced without a wait.
 IMMEDIATE_REPLACEMENTS_MIN = 3
 
 # The reason of the owner's condition and event while replacements wait.
@@ -94,7 +94,9 @@ def after_failure(state: BackoffState, age_ns: int, cause: str, now_ns: int) -> 
     Age does not exempt a pod, because its replacement returns to the same node, where it may be evicted again
     after the same time. Instead, the time that the pod has run is subtracted from the wait.
     """
-    state = after_early_end(state, 1, cause, now_ns, FAILURE_WAIT_MAX_NS)
+    state = after_early_end(
+        state, desired_replicas=1, cause=cause, now_ns=now_ns, wait_max_ns=FAILURE_WAIT_MAX_NS
+    )
     return replace(state, until_ns=state.until_ns - age_ns, reset_ns=now_ns + FAILURE_MEMORY_NS)
 
 
@@ -115,9 +117,9 @@ def next_change_ns(state: BackoffState) -> int | None:
 def restored_state(age_ns: int, cause: str, now_ns: int) -> BackoffState:
     """Returns the state to assume for an owner that has been backing off for `age_ns`.
 
-    The state is kept only in memory, so it must be rebuilt when another master takes over the controllers.
-    The first n waits add up to 2**n - 1 seconds, so `age_ns` gives the round. The next replacement is due at
-    once, and the wait after it is as long as it would have been.
+    The state is kept only in memory, so it must be rebuilt when another control plane server becomes the
+    leader. The first n waits add up to 2**n - 1 seconds, so the round is the largest n whose sum fits into
+    `age_ns`. The next replacement is due at once, and the wait after it is that of the following round.
     """
     round_ = max(1, (max(0, age_ns) // WAIT_MIN_NS + 1).bit_length() - 1)
     return BackoffState(
@@ -136,7 +138,8 @@ def has_ended_early(pod: core.Pod, node: core.Node | None, wall_ns: int) -> bool
     ready = next((c for c in node.status.conditions if c.type == "Ready"), None) if node is not None else None
     if ready is None or ready.status == "True":
         return True
-    # The node is not ready. If it was lost before the pod was created, each replacement may end the same way.
+    # The node is not ready. If it was so already when the pod was created, then pods are being assigned to a
+    # node that cannot run them, and the replacement probably will be too. That counts as an early end.
     return ns_of(ready.lastTransitionTime) < created_ns
 
 
