@@ -34,7 +34,7 @@ async def run_agent(
     """
     # With the umask 022, a container that runs as any user can read the files that the agent writes for it.
     os.umask(FILES_UMASK)
-    # The agent can proxy node ports itself, and each such connection needs two file descriptors.
+    # The agent proxies some Services in user space, with two file descriptors for each connection.
     raise_open_files_limit()
     # Saves memory: all threads then share one arena of glibc's malloc.
     memory.limit_arenas()
@@ -42,9 +42,8 @@ async def run_agent(
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
-            # Create the subfolders for containers' logs, such as /var/log/pods, before the spawner starts.
-            # The spawner keeps containers from reading other pods' logs by hiding that folder from them,
-            # which works only if the folder already exists.
+            # Containers can share the node's file system, so the spawner hides /var/log/pods from them. It
+            # can hide only a folder that exists when it starts, so create the log folders first.
             node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or LiveSettings(settings), stop)
 

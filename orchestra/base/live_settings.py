@@ -1,4 +1,4 @@
-"""An observable holder for the settings of a master or a node agent, which can be reloaded while it runs."""
+"""An observable holder for the settings of a server process, which can be reloaded while it runs."""
 
 import contextlib
 from collections.abc import Callable, Iterator

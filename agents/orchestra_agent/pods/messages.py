@@ -1,6 +1,7 @@
 """The messages that the rest of the node agent sends to a pod's worker, the task that runs one pod.
 
-Besides the two classes here, any event of the pod's state machine is a valid message.
+The worker drives a state machine for the pod's lifecycle. Its inputs (`events.Event`, such as the exit of a
+container) are messages too, besides the two classes here. They are not Kubernetes Events.
 """
 
 from orchestra.base.records import dataclass

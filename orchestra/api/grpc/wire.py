@@ -26,9 +26,9 @@ _FIELD_1_TAG: Final = b"\x0a"
 _FIELD_2_TAG: Final = b"\x12"
 # WatchResponse.initial_events_end (field 3) with the value true.
 _INITIAL_END: Final = b"\x18\x01"
-# The gRPC API's key in `ObjectEvent.forms`, where each API caches its encoding of an event.
+# `ObjectEvent.forms` is a dict that caches an event's encodings. This is the key of the gRPC encoding.
 _CACHE_KEY: Final = "grpc"
-# The first three bytes of a WatchEvent, by its type: the field `type`, and the tag of the field `object`.
+# The first three bytes of a WatchEvent: the tag (0x08) and value of `type`, and the tag of `object`.
 _EVENT_HEADS: Final = {
     name: bytes((0x08, api.WatchEvent.Type.Value(name))) + _FIELD_2_TAG
     for name in ("ADDED", "MODIFIED", "DELETED")
@@ -49,7 +49,10 @@ def list_response(kind: Kind, items: Iterable[bytes], metadata: meta.ListMeta) -
 
 
 def response_with_object(envelope: bytes, rest: Message) -> bytes:
-    """Returns an encoded ApplyResponse or DeleteResponse, given its envelope and a message with the rest."""
+    """Returns an encoded ApplyResponse or DeleteResponse.
+
+    `envelope` becomes its field `object`. `rest` is a response of that type with all the other fields.
+    """
     return b"".join((_FIELD_1_TAG, varint(len(envelope)), envelope, rest.SerializeToString()))
 
 

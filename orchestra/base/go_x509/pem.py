@@ -50,7 +50,7 @@ def read_bundle(bundle: bytes) -> list[Certificate]:
 def bundle_problem(bundle: bytes) -> str:
     """Returns why a caBundle has no certificate, or "" if it has one.
 
-    It also returns "" if it reaches its limit of bytes or blocks before it finds a certificate.
+    Only the start of a large bundle is parsed. If that has no certificate, the rest may, so the result is "".
     """
     problem = ""
     size = 0

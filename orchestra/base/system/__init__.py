@@ -1,1 +1,1 @@
-"""Helpers for the local machine: its files, disks, sockets and programs, and differences between systems."""
+"""Helpers for the local machine's files, disks, sockets and programs, and for portability across OSes."""

@@ -1,4 +1,4 @@
-"""The state that the node autoscaler keeps in the store, so that another control plane server can take over.
+"""The state that the node autoscaler keeps in API objects, so that another control plane server can resume.
 
 The *provider* is the administrator's program that starts and stops machines. A *shape* is a kind of node that
 it offers, and an *order* is a request to it for more nodes. Each shape has a `ShapeRecord` with its open
@@ -19,7 +19,7 @@ from orchestra.pb import core
 
 log = get_logger("demand")
 
-# The ConfigMap with the records.
+# The ConfigMap with the records. "Demand" refers to the nodes being started on demand.
 NAMESPACE = "kube-system"
 NAME = "node-demand"
 # The value of this annotation is "STAGE since TIME", with one of the three stages below.
@@ -54,10 +54,10 @@ class ShapeRecord:
 
     # How many ordered nodes are not usable yet.
     coming: int = 0
-    # When these nodes stop being expected, which counts as a failure.
+    # When the order times out. If nodes are still missing then, that counts as a failure.
     deadline: int = 0
-    # The uids of the shape's nodes that existed before the order, or were already subtracted from `coming`.
-    # Any other node of the shape is taken for one of the ordered nodes.
+    # The uids of the shape's nodes that must not be counted as new arrivals: those that existed before the
+    # order, and those already subtracted from `coming`.
     known: Sequence[str] = ()
     # How many times in a row the provider has failed.
     failures: int = 0
@@ -86,7 +86,10 @@ class ShapeRecord:
         return [node for node in nodes if node.metadata.uid not in known] if self.coming else []
 
     def with_failure(self, lost_nodes: int, problem: str, now: int) -> "ShapeRecord":
-        """Returns the record after a failure, with a longer back-off and `lost_nodes` fewer expected."""
+        """Returns the record after a failure of the provider, with a longer back-off.
+
+        `lost_nodes` is the number of ordered nodes that will not arrive because of the failure.
+        """
         pause = min(_FIRST_PAUSE_SECONDS << min(self.failures, 10), LONGEST_PAUSE_SECONDS)
         remaining = (
             replace(self, coming=self.coming - lost_nodes) if lost_nodes < self.coming else ShapeRecord()

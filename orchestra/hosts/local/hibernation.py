@@ -5,8 +5,9 @@ Python cannot unload modules. So `up` "hibernates": it saves the state of its cl
 locks. When there is work, the waiter executes `orchestra.cli.verbs.up_resume`, which loads the state and does
 the work. Then it hibernates again.
 
-The work is to restart a master or a node agent that has exited, to stop the cluster on Ctrl-C, or to download
-HAProxy when the cluster gets its first "route", an HTTP rule of an Ingress or a Gateway.
+The work is to restart a master (a control plane server) or a node agent that has exited, to stop the cluster
+on Ctrl-C, or to download HAProxy. The nodes need HAProxy once the cluster has a "route", an HTTP rule of an
+Ingress or a Gateway.
 """
 
 import asyncio
@@ -38,7 +39,7 @@ class SavedState(TypedDict):
     """Everything that `up` needs after a hibernation. It is saved as JSON."""
 
     cluster: ClusterState
-    # Whether `HAProxyProvider.run` still has to wait for the cluster's first route.
+    # Whether HAProxy is still to be downloaded when the cluster gets its first route.
     awaits_route: bool
     # When `up` began, on the monotonic clock. Each line of progress shows the time since then.
     began: float
@@ -52,14 +53,14 @@ async def hibernate_when_idle(
     """Replaces this program with the waiter as soon as there is no work. It never returns.
 
     `haproxy` downloads HAProxy if the machine has none. `stop` is set when the user stops the cluster.
-    `began` and `verbosity` are only saved.
+    `began` and `verbosity` are copied into the `SavedState`.
     """
 
     def is_idle() -> bool:
-        has_route = haproxy.awaits_route and any(file.exists() for file in _route_files(cluster))
+        needs_haproxy = haproxy.awaits_route and any(file.exists() for file in _route_files(cluster))
         # The cluster is steady if all its processes run, and none was restarted recently. `haproxy` is busy
         # while it looks for or downloads HAProxy.
-        return cluster.is_steady and not haproxy.is_busy and not has_route and not stop.is_set()
+        return cluster.is_steady and not haproxy.is_busy and not needs_haproxy and not stop.is_set()
 
     while True:
         await asyncio.sleep(_CHECK_SECONDS)
@@ -88,7 +89,7 @@ async def hibernate_when_idle(
 
 def _route_files(cluster: ResumableCluster) -> list[Path]:
     """Returns the files in which the agents store their routes. Each exists only while there are routes."""
-    # Each agent's data directory is `data_dir/NAME`. The agent creates this file in it (`local_store.py`).
+    # `data_dir/NAME` is an agent's data directory, and `kept/proxy` is the path of that file within it.
     return [cluster.data_dir / name / "kept" / "proxy" for name in cluster.agents]
 
 

@@ -33,8 +33,8 @@ class ClusterState(TypedDict):
     servers: dict[str, str]
     # The file descriptor that locks the data directory, or -1.
     lock: int
-    # The number N of the cluster's loopback addresses 127.77.N.0/24, and the file descriptor of the socket
-    # that reserves them.
+    # The cluster uses the loopback addresses 127.77.N.0/24, and `block` is N. `block_lock` is the descriptor
+    # of a Unix socket whose name contains N. While it is open, no other cluster takes these addresses.
     block: int
     block_lock: int
     masters: list[ProcessState]
@@ -104,6 +104,7 @@ class ResumableCluster(LocalCluster):
         cluster._is_resumed = True
         cluster.data_dir = data_dir
         cluster.servers = state["servers"]
+        # `server` has all masters' addresses in the form of the command-line option --server.
         cluster.server = ",".join(cluster.servers.values())
         cluster._lock = state["lock"]
         cluster._block = AddressBlock(state["block"], socket.socket(fileno=state["block_lock"]))

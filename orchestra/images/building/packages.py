@@ -1,8 +1,9 @@
 """Installs a program's Python dependencies with pip into a cached folder, which `build.py` packs as a layer.
 
 The packages are installed for a `NodeTarget`: the platform, Python version and C library of a kind of node,
-which may differ from this machine's. A `BuildWorkspace` has the scratch folder and the cache of one image
-build: `new_path` returns an unused scratch path, and `report` shows a message to the user.
+which may differ from this machine's. Its `libc` is, say, "glibc-2.31", and its `libc_name` is then "glibc". A
+`BuildWorkspace` has the scratch folder and the cache of one image build: `new_path` returns an unused scratch
+path, and `report` shows a message to the user.
 """
 
 import os
@@ -62,14 +63,13 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     """
     source = source.absolute()
     is_wheel = source.suffix == ".whl"
-    # These go into the cache's key, so that pip runs again when they change: a wheel's `stat` values, or else
-    # the requirements file and the local files that it names. `fingerprint` takes a list of FileEntry, and
-    # `executable_entry` builds one from a path. Its name ("") and its executable bit do not matter here.
-    inputs = (
-        fingerprint([executable_entry("", source)])
-        if is_wheel
-        else list(inputs_of(source, source.parent, set()))
-    )
+    # `inputs` is part of the cache's key, so that pip runs again when it changes.
+    if is_wheel:
+        # The wheel's path, size and timestamps. `executable_entry` is used only to read them.
+        inputs = fingerprint([executable_entry(name="", source=source)])
+    else:
+        # The requirements file and the local files that it names.
+        inputs = list(inputs_of(source, start=source.parent, seen=set()))
     settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
     options, markers = _options_for(target)
     cached = workspace.cache_path("packages", (inputs, settings, target, options))
@@ -81,8 +81,8 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     # `for_pip` returns the requirements file, or a UTF-8 copy if it has another encoding.
     requirements = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, workspace))]
     arguments = ["install", "--no-compile", f"--target={target_folder}", *options, *requirements]
-    # `run_pip` returns "" on success, and otherwise the end of pip's output. `needed_by` is only for the
-    # error message if pip is not installed.
+    # `run_pip` returns "" on success, and otherwise the end of pip's output. If pip is not installed, the
+    # error message names `needed_by` as the file that requires it.
     failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if options and "No matching distribution" in failure:
         # Some packages are published only as source. A wheel that is built here often fits the target too.
@@ -91,9 +91,10 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
         if not wheels.exists() and not await run_pip(
             "wheel", f"--wheel-dir={built}", *requirements, needed_by=str(source), cwd=source.parent
         ):
-            workspace.add_to_cache(built, wheels, _WHEEL_SETS_MAX)
-        has_own_libc = (target.libc_name or "glibc") == local_libc().partition("-")[0]
-        if usable := sorted(wheels.glob("*.whl" if has_own_libc else "*-any.whl")):
+            workspace.add_to_cache(built, wheels, count_max=_WHEEL_SETS_MAX)
+        # If the target has another C library than this machine, only pure Python wheels are usable.
+        has_same_libc = (target.libc_name or "glibc") == local_libc().partition("-")[0]
+        if usable := sorted(wheels.glob("*.whl" if has_same_libc else "*-any.whl")):
             arguments += [f"--find-links={each}" for each in usable]
             failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if failure:
@@ -101,7 +102,7 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     _replace_launchers(target_folder)
     _remove_local_paths(target_folder)
     # One image can be built for up to TARGETS_MAX kinds of nodes, so the cache keeps that many installations.
-    workspace.add_to_cache(target_folder, cached, TARGETS_MAX)
+    workspace.add_to_cache(target_folder, cached, count_max=TARGETS_MAX)
     return cached
 
 
@@ -124,8 +125,9 @@ def compiled_packages(folder: Path, target: NodeTarget) -> CompiledPackages:
 
 def _libc_of(tag: str) -> str:
     """Returns the oldest C library with which a wheel of this tag runs; "" if the tag names none."""
-    for minor, name in LEGACY_MANYLINUX_TAGS.items():
-        tag = tag.replace(f"{name}_", f"manylinux_2_{minor}_")
+    # For example, manylinux2014 is the old name of manylinux_2_17.
+    for glibc_minor, name in LEGACY_MANYLINUX_TAGS.items():
+        tag = tag.replace(f"{name}_", f"manylinux_2_{glibc_minor}_")
     if not (found := re.search(r"(many|musl)linux_(\d)_(\d+)_", tag)):
         return ""
     return f"{'musl' if found[1] == 'musl' else 'glibc'}-{found[2]}.{found[3]}"

@@ -1,7 +1,8 @@
 """Describes how to reach one server of an image registry, and with which credentials.
 
-`registries.py` creates endpoints for external registries and their mirrors, and `master_endpoint` for the
-registry that is built into the masters (the control plane servers). `session.py` connects to them.
+`registries.py` creates the endpoints of external registries and their mirrors. Orchestra also has a registry
+built into its masters (the control plane servers), whose endpoint the function `master_endpoint` creates.
+`session.py` connects to the endpoints.
 """
 
 import base64
@@ -20,7 +21,7 @@ class Login(NamedTuple):
     password: str = ""
     # An OAuth 2 refresh token.
     identity_token: str = ""
-    # A bearer token that is sent to the registry itself.
+    # A bearer token that is sent to the registry as it is, without asking a token server.
     registry_token: str = ""
 
     def __repr__(self) -> str:
@@ -55,8 +56,7 @@ class RegistryEndpoint:
     socket: str = ""
     # Whether the client follows redirects.
     redirects: bool = True
-    # Whether another server is tried if this server fails. A request is then not retried after a server
-    # error.
+    # Whether the caller has another server to try. If so, it does not retry this one after a server error.
     has_fallback: bool = False
 
 

@@ -27,7 +27,7 @@ from orchestra.objects.syntax.settings import read_settings
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_reader import plain_value
 
-# In k3s this is a command-line flag. Here it is a key of the file.
+# The key that stops the fallback to the registry itself if it has mirrors. In k3s it is a command-line flag.
 _ONLY_MIRRORS: Final = "disable-default-registry-endpoint"
 _TLS_FILES: Final = ("ca_file", "cert_file", "key_file")
 
@@ -37,7 +37,7 @@ class ImageSource(NamedTuple):
 
     host: str
     repository: str
-    # The URLs to try, with their settings. There is one, but a registry on loopback has https and http.
+    # The URLs to try, with their settings. A registry on loopback has two, https and http. Others have one.
     endpoints: list[RegistryEndpoint]
 
 
@@ -84,18 +84,20 @@ class Registries:
         asks_registry = host not in hosts and not (hosts and self._only_mirrors)
         with _within(str(self._path)):
             for number, (url, mirror_host) in enumerate(zip(mirror.urls, hosts, strict=True), 1):
-                endpoint = self._endpoint(url, mirror_host, "" if mirror_host == host else host)
+                mirrored_registry = "" if mirror_host == host else host
+                endpoint = self._endpoint(url, mirror_host, mirrored_registry)
                 # If another source follows, a server error moves on to it, instead of retrying this one.
                 endpoint = replace(endpoint, has_fallback=asks_registry or number < len(hosts))
                 yield ImageSource(mirror_host, _rewritten(reference.repository, mirror), [endpoint])
             if asks_registry:
                 server = DOCKER_HUB_SERVER if host == DOCKER_HUB else host
+                # `is_loopback` needs HOST:PORT, and `host` may or may not include a port.
                 schemes = ("https", "http") if is_loopback(host) or is_loopback(f"{host}:443") else ("https",)
-                endpoints = [self._endpoint(f"{scheme}://{server}/v2", host, "") for scheme in schemes]
+                endpoints = [self._endpoint(f"{scheme}://{server}/v2", host) for scheme in schemes]
                 yield ImageSource(host, reference.repository, endpoints)
 
-    def _endpoint(self, url: str, host: str, namespace: str) -> RegistryEndpoint:
-        """Returns a server's endpoint. For a mirror, `namespace` is the registry that it stands in for."""
+    def _endpoint(self, url: str, host: str, mirrored_registry: str = "") -> RegistryEndpoint:
+        """Returns a server's endpoint. If it is a mirror, `mirrored_registry` is the original's host."""
         config = self._configs.get(host, self._configs.get("*", _Config()))
         try:
             authorities, certificate, key = (
@@ -103,9 +105,8 @@ class Registries:
             )
         except (OSError, ValueError) as error:
             raise FormatError(f"configs: {host}: tls: {error}") from None
-        return RegistryEndpoint(
-            url, config.login, Tls(authorities, certificate, key), config.verifies, namespace=namespace
-        )
+        tls = Tls(authorities, certificate, key)
+        return RegistryEndpoint(url, config.login, tls, config.verifies, namespace=mirrored_registry)
 
 
 def load_registries(path: Path) -> Registries:
@@ -145,7 +146,7 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
 
 
 def _boolean(section: Mapping[str, Any], key: str) -> bool:
-    """Returns a boolean setting. The YAML reader leaves scalars as strings, so this converts the value."""
+    """Returns a boolean setting. `read_settings` gives the string "true", which `plain_value` makes True."""
     word = section.get(key)
     return member({key: plain_value(word) if isinstance(word, str) else word}, key, bool)
 
@@ -188,6 +189,7 @@ def _config(entry: object) -> _Config:
     login = login_of(_section(section.get("auth"), "username", "password", "auth", "identity_token"))
     tls = _section(section.get("tls"), *_TLS_FILES, "insecure_skip_verify")
     files = tuple(member(tls, name, str) for name in _TLS_FILES)
+    # A Login is a tuple of strings, which are empty if they are not set.
     has_credentials = any(login)
     return _Config(login if has_credentials else None, files, not _boolean(tls, "insecure_skip_verify"))
 

@@ -1,12 +1,13 @@
-"""Starts, monitors and stops one child process of a master that runs as several processes.
+"""Starts, monitors and stops one child process of a master (a control plane server).
 
 A child runs either an API server, or the scheduler and the controllers. This code runs in the parent
 (`parent.py`); the child's program is `child.py`. The two talk over a "link", a socket for calls in both
 directions (`link.py`). Once in each exchange interval (EXCHANGE_SECONDS) the parent calls the child to
 exchange shared state. That call is also the heartbeat.
 
-The API limits each user's request rate and number of open streams across all processes of a master. So the
-shared state includes `Charges`: by user, the requests made and the streams opened or closed at a process.
+The API limits each user's request rate and number of open streams, summed over all processes of a master. So
+the processes exchange their usage. A `Charges` object holds that usage for each user: the requests made, and
+the number of streams opened minus the number closed.
 """
 
 import asyncio
@@ -26,8 +27,8 @@ from orchestra.master.processes.link import ProcessLink
 from orchestra.master.processes.shared_state import EXCHANGE_SECONDS
 from orchestra.security.auth.limits import Charges
 
-# A child that has not answered for this many exchange intervals gets no new connections. Silence is counted
-# in intervals instead of measured in time, because the parent may have been paused itself.
+# A child that has not answered for one second gets no new connections. The parent counts exchange intervals
+# instead of reading a clock, because it may have been paused itself.
 _BUSY_INTERVALS: Final = round(1 / EXCHANGE_SECONDS)
 # A child that has not answered for this long is killed.
 HUNG_SECONDS: Final = 15
@@ -52,7 +53,7 @@ class ChildProcess:
         self.is_ready = False
         # The usage at the master's other processes, which the next exchange sends to this child.
         self.pending_charges = Charges()
-        # Only its `streams` is used: how many watches, log streams and exec sessions each user has open at
+        # `open_streams.streams` counts the watches, log streams and exec sessions that each user has open at
         # this child. When the child ends, the other processes are told to subtract them.
         self.open_streams = Charges()
         # The exchange intervals since the child's last answer. `parent.py` resets it.
@@ -102,7 +103,8 @@ class ChildProcess:
 async def run_child(name: str, link: ProcessLink, revision_descriptor: int) -> AsyncIterator[ChildProcess]:
     """Runs a child for the duration of the block, and connects `link` to it. Raises: OSError.
 
-    `revision_descriptor` is the file descriptor of the shared memory that holds the store's revision.
+    `revision_descriptor` is the file descriptor of shared memory from which the child reads the current
+    revision (the write counter, as in etcd) of the master's key-value store.
     """
     with contextlib.ExitStack() as parent_ends, contextlib.ExitStack() as child_ends:
         calls, their_calls = socket.socketpair()

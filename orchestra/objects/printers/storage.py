@@ -1,4 +1,4 @@
-"""Formats the fields that PersistentVolumes and PersistentVolumeClaims share, for `get` and `describe`."""
+"""Formats the fields that PersistentVolumes and their claims share, like `kubectl get` and `describe`."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING

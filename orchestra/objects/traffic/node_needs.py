@@ -5,13 +5,15 @@ set of IP addresses that the selectors of a `from` or `to` peer match (see `grou
 plane server passes every change of pods, nodes, namespaces and policies to `NodePolicyTracker`
 (`control.agents.feeds.policies`).
 
-A CompiledPolicy has a policy's protobuf message for the nodes, and the definitions of its groups by id. A
-*piece* is the protobuf message of one update, which adds, replaces or removes a policy, a group or some of a
-group's members. A PolicyUpdate is a serialized piece, with a key that identifies what it is about. An
-*endpoint* is something that a group can contain: a pod, or a node's built-in ingress proxy or DNS server.
+A CompiledPolicy has a policy's protobuf message for the nodes, and the definitions of its groups by id. An
+update adds, replaces or removes a policy, a group or some of a group's members. Its protobuf message is
+`wire.Piece`. A PolicyUpdate has that message in serialized form, and a key that identifies what it is about.
 
-The pods that a podSelector selects are counted once for all policies that have it, and selectors are indexed.
-So the cost of a pod's change depends on the policies that select that pod, not on how many policies exist.
+An *endpoint* is something that a group can contain. That is a pod, or the ingress proxy or the DNS server
+that Orchestra runs on each node, both of which have an address in the node's pod CIDR.
+
+Policies with the same podSelector share one `_SelectedPods`, and these are indexed by selector. So the cost
+of a pod's change depends on the policies that select that pod, not on how many policies exist.
 """
 
 from collections import deque
@@ -104,7 +106,9 @@ class NodePolicyTracker:
             {} if node is None else {endpoint.role: endpoint for endpoint in proxy_and_dns_endpoints(node)}
         )
         for role in (Role.PROXY, Role.DNS):
-            yield from self._groups.set_endpoint((role, "", name), endpoints.get(role))
+            # The key has three parts, so that it cannot equal a pod's key (namespace, name).
+            key = (role, "", name)
+            yield from self._groups.set_endpoint(key, endpoints.get(role))
 
     def set_pod(self, name: Name, pod: core.Pod | None) -> Steps:
         """Adds, changes or removes a pod."""
@@ -186,6 +190,7 @@ class NodePolicyTracker:
     def _add_selection(self, namespace: str, selector: Selector) -> Steps:
         selection = self._selections[namespace, selector] = _SelectedPods(namespace, selector)
         self._index.add(selection, namespace, selector)
+        # `candidates` returns a superset of the namespace's endpoints that match the selector.
         for endpoint in self._groups.candidates(namespace, selector):
             if endpoint.role is Role.POD and selector.matches(endpoint.labels):
                 selection.pods[endpoint.node] = selection.pods.get(endpoint.node, 0) + 1
@@ -198,6 +203,7 @@ class NodePolicyTracker:
             self._unused.pop((selection, node), None)
 
     def _acquire_groups(self, policy: _Policy, nodes: Collection[str]) -> Steps:
+        """Adds a reference to the policy's groups on each node, and sends the groups that a node lacks."""
         if nodes:
             for group, definition in policy.compiled.groups.items():
                 yield from self._groups.acquire(group, definition, nodes)

@@ -3,8 +3,9 @@
 The storage of API objects, informers and controllers use only this protocol. So they work the same on the
 Raft store that is built into the control plane servers, on an external etcd cluster, and in memory.
 `orchestra.store.mvcc.model` defines the requests and results. A "revision" is the store's global counter of
-writes, as in etcd. CommandRefused is the base class of the errors for a rejected request, which has no
-effect.
+writes, as in etcd.
+
+If the store rejects a request, it raises a subclass of CommandRefused, and the request has no effect.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -67,7 +68,7 @@ class Watch(Protocol):
 
     @property
     def read_revision(self) -> int:
-        """Every matching event up to this revision has been delivered. Reading it makes no request."""
+        """The revision up to which every matching event has been delivered to the reader."""
         ...
 
     def request_progress(self) -> None:
@@ -101,7 +102,8 @@ class Store(Protocol):
         """Runs a transaction atomically: one branch of operations, chosen by its comparisons.
 
         Raises: CommandRefused (LeaseNotFound, DuplicateKey, TooManyOperations, RequestTooLarge, Compacted …),
-        StoreUnavailable, NoSpace. After StoreUnavailable the write may still take effect.
+        StoreUnavailable, NoSpace. After a StoreUnavailable other than NotProposed, the write may still take
+        effect.
         """
         ...
 

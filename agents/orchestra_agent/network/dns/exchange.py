@@ -91,7 +91,8 @@ def decode_reply_to(question: DnsQuestion, query: bytes, data: bytes) -> Resolve
     if len(data) < messages.HEADER_BYTES or data[:2] != query[:2]:
         return None
     header = messages.decode_header(data)
-    if not header.qr or header.opcode:
+    is_response = header.qr
+    if not is_response or header.opcode:
         return None
     # `header.q` is the number of questions.
     if not header.q and header.rcode in _ERROR_CODES:
@@ -104,4 +105,4 @@ def decode_reply_to(question: DnsQuestion, query: bytes, data: bytes) -> Resolve
         CLASS.IN,
     ):
         return None
-    return ResolverReply(data, message.answer, bool(header.tc))
+    return ResolverReply(data, message.answer, truncated=bool(header.tc))

@@ -1,9 +1,9 @@
 """Lets a node that has no routes to pod addresses reach the pods of other nodes, through their node ports.
 
-In a mixed cluster, some nodes give pods addresses from a pod CIDR, and others have no pod network. On a node
-of the second kind, a userspace proxy serves Services (`services.py`). It and the reverse proxy for Ingresses
-replace an endpoint in another node's pod CIDR by the Service's node port at that node. That replacement is
-called a *detour*. This module does no I/O.
+In one Orchestra cluster, some nodes may give pods addresses from a pod CIDR while others have no pod network.
+A node of the second kind serves Services with a userspace proxy (`services.py`), and Ingresses with a reverse
+proxy. Both proxies replace an endpoint in another node's pod CIDR by the Service's node port at that node.
+That replacement is called a *detour*. This module does no I/O.
 """
 
 from collections.abc import Callable, Iterable

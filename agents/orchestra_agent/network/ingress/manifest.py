@@ -1,8 +1,8 @@
 """Builds the manifests of the static pods in which a node runs HAProxy for Ingresses and Gateway routes.
 
-There are two such pods. The proxy serves the routes. The relay exists only on a rootless node, where it
-forwards connections from the machine's ports to the proxy (see `relay.py`). `pod.py` calls this module, which
-does no I/O.
+There are two such pods. The proxy serves the routes. The relay exists only if the node agent is not root. The
+proxy then runs in a separate network namespace, so the relay listens on the machine's ports and forwards the
+connections to it (see `relay.py`). `pod.py` calls this module, which does no I/O.
 """
 
 import hashlib
@@ -20,8 +20,8 @@ STATE_VOLUME: Final = "state"
 # The mount point, in both pods, of the Unix sockets between the relay and the proxy.
 RELAY_SOCKETS_PATH: Final = "/run/relay"
 VERSION_ANNOTATION: Final = "orchestra.dev/haproxy-version"
-# The uid and gid of HAProxy. No distribution gives this id to an account, so the proxy shares no files or
-# processes with one.
+# The Unix user and group id of HAProxy. Linux distributions leave this id unused, so no account on the
+# machine shares it with the proxy.
 PROXY_USER_ID: Final = 65525
 _DIGEST_CHARS: Final = 15
 _GRACE_S: Final = 30
@@ -38,7 +38,7 @@ class ProxyEnvironment:
     program: HAProxyProgram
     # The folders, besides the system's own, that the pods need in order to run the program.
     program_folders: tuple[str, ...]
-    # Whether the pods can run as PROXY_USER_ID, and not as the node agent's user.
+    # Whether the pods can run as PROXY_USER_ID. If not, they run as the same user as the node agent.
     can_use_own_user: bool
     # Whether the node runs containers in Linux namespaces.
     is_isolated: bool
@@ -68,7 +68,8 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
     spec.nodeName = environment.node
     spec.os.name = "linux"
     spec.restartPolicy = "Always"
-    spec.hostNetwork = name == RELAY or not environment.sockets
+    has_relay = bool(environment.sockets)
+    spec.hostNetwork = name == RELAY or not has_relay
     spec.dnsPolicy = "ClusterFirst"
     spec.priorityClassName = "system-node-critical"
     spec.priority = _NODE_CRITICAL
@@ -91,7 +92,7 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
             spec.volumes.add(name=volume).volumeSource.hostPath.path = path
             container.volumeMounts.add(name=volume, mountPath=target, readOnly=target != RELAY_SOCKETS_PATH)
     digest = hashlib.md5(pod.SerializeToString(deterministic=True), usedforsecurity=False).hexdigest()
-    # PROXY_UID is a prefix that no other pod's uid has.
+    # PROXY_UID is the prefix that marks `metadata.uid` as that of a proxy or relay pod.
     meta.uid = meta.annotations[HASH] = PROXY_UID + digest[:_DIGEST_CHARS]
     return pod
 

@@ -1,15 +1,15 @@
 """Writes the routes from this node to the pods of other nodes, and maintains the VXLAN tunnel device.
 
 A node on the same Ethernet link is reached by a direct route, as with flannel's host-gw. Any other node is
-reached through the tunnel. The package `paths` sends test packets ("probes") to other nodes, and overrides
-that choice where they do not get through. `node_routes.py` calls `PeerRoutes.sync` after each relevant
-change.
+reached through the tunnel. The subpackage `routing.paths` sends test packets ("probes") to other nodes. If
+they do not get through, it asks for the tunnel or a lower MTU (`RouteOverride`). `node_routes.py` calls
+`PeerRoutes.sync` after each relevant change.
 
 A node's gateway address is its own address in its pod CIDR, and its gateway device is the network device that
 holds this address. All routes of this node have a metric that is unique to it, because several nodes may
 share a machine. The `layout` has this node's addresses and device names, and one "family" for each IP version
 in use. The `snapshot` has the kernel's links, routes and neighbours as they were read before the sync. A
-`wire.NodeNetwork` is the protobuf message in which the master describes one node's address and pod CIDRs.
+`wire.NodeNetwork` is the control plane's protobuf message with one node's address and pod CIDRs.
 """
 
 from collections.abc import Iterable, Mapping
@@ -41,8 +41,8 @@ _ETHERNET_MTU: Final = 1500
 _VXLAN_OVERHEAD_BYTES: Final = {4: 50, 6: 70}
 # The kernel turns IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
-# The metric of a second set of routes to the Service CIDRs, which one node of each machine adds (see
-# `serves_host` in `PeerRoutes.sync`). It is lower than every node's `route_metric`, so these routes win.
+# If several nodes share a machine, each has routes to the Service CIDRs. One node (see `serves_host` in
+# `PeerRoutes.sync`) also adds them with this metric, the lowest, so that the machine's programs use them.
 _HOST_ROUTE_METRIC: Final = 1
 # The value of rp_filter that accepts a packet if any device has a route back to its source.
 _LOOSE_REVERSE_PATH_FILTER: Final = 2
@@ -130,8 +130,8 @@ class PeerRoutes:
         If `overrides` is None, they are recovered from the kernel's routes, so that they survive a restart of
         the node agent. The call blocks. Raises: OSError.
 
-        `serves_host` means that this node's nftables rules handle the connections to cluster IPs from
-        programs outside of pods. `host_route_owner.py` elects one node of each machine for that.
+        `serves_host` means that this node's nftables rules serve cluster IPs for the machine's programs that
+        run outside of pods. If several nodes share a machine, it is true for one of them.
         """
         links = {link.ifindex: link for link in snapshot.links.values()}
         metric = layout.names.route_metric
@@ -201,6 +201,7 @@ class PeerRoutes:
             if address is None:
                 unroutable.append(node.name)
                 continue
+            # The lookup is that of `ip route get`. LOCAL means that the address belongs to this machine.
             hop = kernel.next_hop(address)
             if hop is not None and hop.kind == LOCAL:
                 has_local_peer = True
@@ -213,7 +214,7 @@ class PeerRoutes:
                 allows_direct = hop.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
             else:
                 unroutable.append(node.name)
-            # A path without a device is still probed, with packets of a safe size.
+            # An unroutable node is still probed. Its MTU is unknown, so a small one is assumed.
             mtu = link.mtu if link is not None else _IPV6_MTU_MIN
             for pod_cidr in pod_cidrs:
                 # The node's address is the router of a direct route, so it must be in the same IP family.
@@ -252,8 +253,9 @@ def _sync_tunnel(
         # The route leads to the other node's gateway address. A neighbour entry resolves that to a MAC
         # address, and a forwarding database entry sends the frames for this MAC address to the node.
         mac = mac_of(gateway_of(path.primary_cidr))
-        wanted.add(Neighbour(link, path.address, mac, vni_of(path.primary_cidr)))
-        wanted.add(Neighbour(link, gateway_of(path.pod_cidr), mac))
+        forwarding_entry = Neighbour(link, ip=path.address, mac=mac, vni=vni_of(path.primary_cidr))
+        wanted.add(forwarding_entry)
+        wanted.add(Neighbour(link, ip=gateway_of(path.pod_cidr), mac=mac))
     # Changing the device may have flushed its entries, so the snapshot would be out of date.
     neighbours = snapshot.neighbours if was_unchanged else kernel.neighbours()
     present = {each for each in neighbours if each.link == link}
@@ -282,16 +284,16 @@ def _ensure_tunnel_device(
     """Creates or repairs the VXLAN device. Returns its ifindex, and whether it needed no change."""
     name = layout.names.tunnel_device
     primary = layout.families[0]
-    # The source address and the VNI of a VXLAN device cannot be changed, so the alias records what they were
-    # derived from.
+    # The source address and the VNI of a VXLAN device cannot be changed. They follow from the node's address
+    # and pod CIDR, which are therefore stored in the device's alias. If it differs, the device is recreated.
     alias = f"orchestra {layout.address} {primary.node_cidr}"
     mac = mac_of(primary.gateway)
     link = snapshot.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
-        # `tunnel_source` is None unless the agent is rootless. Its pod network is then in a separate network
-        # namespace behind slirp4netns, and this is the address to send from in that namespace. slirp4netns
-        # opens a socket for each UDP source port, so the tunnel then sends from a single port.
+        # If the node agent is not root, the pod network is in a separate network namespace behind
+        # slirp4netns, and `tunnel_source` is the tunnel's source address there. Otherwise it is None.
+        # slirp4netns opens a socket for each UDP source port, so behind it the tunnel uses a single port.
         source = netns.pod_network.tunnel_source
         vni = vni_of(primary.node_cidr)
         kernel.add_vxlan(
@@ -301,9 +303,10 @@ def _ensure_tunnel_device(
         kernel.set_alias(link.ifindex, alias)
     elif snapshot.is_up_with_gateway_addresses(link, layout) and (link.mtu, link.mac) == (mtu, mac):
         return link.ifindex, True
-    # This step comes first, because it fails if another program has the UDP port. The later steps cause
-    # netlink notifications, which would trigger another failing sync, and so on forever.
-    kernel.set_up(link.ifindex, mtu=mtu, mac=mac if link.mac != mac else b"")
+    # Bringing the device up fails if another program has its UDP port. Do that before adding addresses: each
+    # change causes a netlink notification and so another sync, and failing syncs would repeat forever.
+    mac_if_changed = mac if link.mac != mac else b""
+    kernel.set_up(link.ifindex, mtu=mtu, mac=mac_if_changed)
     devices.set_ipv6_sysctls(name, layout)
     # With several nodes on this machine, the route back to a packet's source may use another node's tunnel.
     devices.set_sysctl(f"ipv4/conf/{name}/rp_filter", _LOOSE_REVERSE_PATH_FILTER)

@@ -55,11 +55,11 @@ class NatFrontend(NamedTuple):
 class Rank(IntEnum):
     """The reason for which a frontend exists. If several want the same frontend, the lowest rank wins."""
 
-    # A master's own address and port. It gets no NAT, and is exempt from the firewall rule that drops pods'
-    # packets to loopback addresses.
+    # A master's own address and port. It gets no NAT. Pods may connect to it even if it is in 127.0.0.0/8,
+    # although the node drops their other packets to that range.
     MASTER = 0
-    # Other frontends that get no NAT. One is the cluster IP of a Service that another proxy serves. Another
-    # is, say, a local database on 127.0.0.1:5432, whose clients would otherwise go to a pod's hostPort 5432.
+    # Any other frontend that must get no NAT, such as the cluster IP of a Service that the label
+    # service.kubernetes.io/service-proxy-name assigns to another proxy.
     EXEMPT = 1
     # The node's own DNS server.
     DNS = 2
@@ -79,7 +79,7 @@ class NatTarget(NamedTuple):
     affinity_seconds: int = 0
     # The only address ranges from which clients may connect. None admits all clients, and () admits none.
     allowed_sources: tuple[IpNetwork, ...] | None = None
-    # Whether the Service scales to zero, so that the rules have to record when it was last used.
+    # Whether the Service scales to zero. nftables then records its use, which shows when it is idle.
     scales_to_zero: bool = False
     # Whether new connections wait until a pod has started. Implies `scales_to_zero` and no `endpoints`.
     holds_connections: bool = False
@@ -120,10 +120,10 @@ def frontends_of(
         chosen = endpoints_of(
             port, family_slices, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
-        # A connection to a Service without pods waits on this node, but the pod may start on another, so the
-        # traffic policy Local is ignored. The exception is an address from Orchestra's own LoadBalancer pool:
-        # the pod's node takes it over by ARP or NDP, and then receives the client's packets itself.
+        # Orchestra announces the addresses of its own LoadBalancer pool by ARP or NDP, from a pod's node.
         is_announced = rank is Rank.LOAD_BALANCER and not spec.loadBalancerClass and layout.in_pool(ip)
+        # A Service that has scaled to zero may start its pod on any node, so the traffic policy Local is
+        # ignored. An announced address does not need that, because it moves to the new pod's node.
         if scales_to_zero and local_only and not chosen and not is_announced:
             return target(rank, ip, port, local_only=False)
         allow_loopback = is_kubernetes or layout.address.is_loopback
@@ -161,8 +161,8 @@ def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarg
     frontends = {}
     for target in targets:
         for master in target.endpoints:
-            # In a pod, 127.0.0.1 is the pod itself. So a master on 127.0.0.1 also listens on LOCAL_API_HOST
-            # (127.77.255.1), which pods route to their node, and publishes that address as its endpoint.
+            # A pod cannot reach a master at 127.0.0.1, which is the pod's own address. Such a master also
+            # listens on LOCAL_API_HOST (127.77.255.1), which is its endpoint. Reserve both addresses.
             hosts = (master.host, "127.0.0.1") if master.host == LOCAL_API_HOST else (master.host,)
             for host in hosts:
                 frontend = NatFrontend(ip_address(host), PROTOCOL_NUMBERS["TCP"], master.port)
@@ -173,11 +173,11 @@ def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarg
 def dns_frontends(
     layout: NetworkLayout, ports: Mapping[int, int], kube_dns: core.Service | None
 ) -> dict[NatFrontend, NatTarget]:
-    """Returns the frontends that forward port 53 to the DNS server in this node's agent.
+    """Returns the frontends that forward port 53 to the cluster DNS server, which runs on every node.
 
     `ports` maps each protocol number to the port on which that server listens. The frontends are at the
-    node's gateway address, and at the cluster IP of the Service kube-dns, unless a user has pointed that
-    Service at other servers.
+    node's gateway address and at the cluster IP of the Service kube-dns. The cluster IP is left out if a user
+    has pointed that Service at other servers, which makes `is_served_by_nodes` false.
     """
     family = layout.families[0]
     frontends = {}
@@ -199,7 +199,7 @@ def dns_frontends(
 def kernel_serves_node_ports(
     service: core.Service, slices: Iterable[discovery.EndpointSlice], layout: NetworkLayout
 ) -> bool:
-    """Returns whether the kernel can serve a Service's node ports. If not, the userspace proxy does.
+    """Returns whether the kernel can serve a Service's node ports. If not, a proxy in user space does.
 
     The kernel does not translate between IP families, and does not resolve names. It cannot forward to an
     endpoint on loopback. If the node's own address is on loopback, it can forward only to pods, and only in

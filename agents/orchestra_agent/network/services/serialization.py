@@ -1,8 +1,8 @@
 """The file format in which the node agent (like the kubelet) saves Services and EndpointSlices.
 
 `ServiceCatalog`, the agent's cache of these objects, uses it so that Services work after a restart of the
-agent while the control plane is unreachable. The file reuses `Orders`, the protobuf message for a batch of
-updates from the control plane to the agent. Each update (an `Order`) carries one object.
+agent while the control plane is unreachable. The file is one protobuf message of the type `Orders`. That is a
+list of updates, each of which holds one Service or EndpointSlice here.
 """
 
 from collections.abc import Iterable
@@ -34,7 +34,7 @@ def encode_services(services: Iterable[core.Service], slices: Iterable[discovery
 def _strip_metadata(obj: core.Service | discovery.EndpointSlice) -> None:
     metadata = obj.metadata
     metadata.resourceVersion = ""
-    # Only the annotation that marks a Service as scaling to zero (WAKES) is kept.
+    # Keep only the annotation WAKES, which marks the EndpointSlices of a Service that scales to zero.
     for name in set(metadata.annotations) - {WAKES}:
         del metadata.annotations[name]
     del metadata.managedFields[:]

@@ -10,10 +10,10 @@ objects that all workers share. The module `events` has the inputs of the pod's 
 Kubernetes Events. `PodState` is that machine's state: the pod is in a `Stage`, and each container is in a
 `Phase`. A container's `plan` has the settings from its spec, and its `image` is the one that it started with.
 
-Orchestra can run a container without an image, on the node's own files. A node without Linux namespaces has
-to do so, and `why_no_images` then gives the reason. Such a node can use only one type of image, a "pushed
-folder": a user's directory that `orchestra push` has uploaded to the image registry of the masters (the
-control plane). That image contains only /app, and the node provides all other files.
+Orchestra can run a container without an image, on the node's own files. A node that cannot use Linux
+namespaces has to do so, and `why_no_images` then gives the reason. The one exception is a "pushed folder": an
+image that `orchestra push` has made of a user's directory, and uploaded to the registry of the masters (the
+control plane servers). Such a node can use it, because it has only /app and takes all else from the node.
 """
 
 import asyncio
@@ -46,8 +46,8 @@ from orchestra_agent.pods.context import WorkerContext
 
 # The minimum time between two reports of a pull's progress, because each report costs the masters a write.
 _PROGRESS_INTERVAL_S: Final = 2.0
-# The delay before a container restarts for a new image. A kubelet keeps the pod ready for about this long.
-# Some clients rely on that: they patch the image, and then write the pod's status at once.
+# The delay between a change of a container's image and its restart. A kubelet takes about as long, so some
+# clients expect the pod to be still ready right after they have patched its image.
 _RESTART_DELAY_S: Final = 1.0
 
 
@@ -123,6 +123,7 @@ class PodImages:
             return ContainerImages()
         pull = asyncio.create_task(self._fetch(self._context.images, pod, container, run, wanted))
         self._pulls[container.name] = (container.image, pull)
+        # This cancels the pull at once if the pod is already stopping.
         self.update(pod)
         try:
             await asyncio.wait([pull])
@@ -157,21 +158,22 @@ class PodImages:
                 if self._context.why_no_images and _may_run_without_image(container, error):
                     return ContainerImages()
                 state = self._state.container(container.name)
-                # The reason is ErrImagePull, and `pull_backoff_ns` is set if the previous pull has failed
-                # too.
-                if error.reason == PULL_ERROR and state is not None and state.pull_backoff_ns:
+                has_failed_before = state is not None and state.pull_backoff_ns
+                if error.reason == PULL_ERROR and has_failed_before:
                     report.record_backoff()
                 raise ImageFailure(f'Failed to pull image "{reference}": {error}', error.reason) from None
             finally:
                 if report.timer is not None:
                     report.timer.cancel()
             if self._context.why_no_images and not is_pushed_folder(fetched[volume]):
-                # The image was pulled while the node still had namespaces, and cannot be used now.
+                # This is an ordinary image, left in the store from a time when the node could run such
+                # images.
                 images.release(holder)
                 return ContainerImages()
             report.record_success(fetched[volume])
         ids = tuple((volume, image.id) for volume, image in fetched.items())
         own_image = fetched.pop("", None)
+        # 0 means that the image does not decide the stop signal.
         signal = stop_signal(container, own_image.config) if own_image is not None else 0
         self._send(events.ImagesReady(container.name, run, container.image, ids, signal))
         # `flatten` returns one directory in which all layers of an image are merged.
@@ -239,9 +241,10 @@ class PodImages:
 def _may_run_without_image(container: core.Container, error: ImageFailure) -> bool:
     """Whether a node without namespaces should start a container without the image that it failed to get.
 
-    It should if the image is known not to be a pushed folder, and after ErrImageNeverPull or
-    InvalidImageName, but not after ErrImagePull. If the masters could not be asked whether the image is a
-    pushed folder (`masters_error` is set), it should only if the container has a command or args to run.
+    - If the masters have answered that the image is not a pushed folder: yes.
+    - If the request to the masters failed (`masters_error`): only if the container has a command or args.
+    - After ErrImagePull (PULL_ERROR): no.
+    - After any other error, such as ErrImageNeverPull or InvalidImageName: yes.
     """
     if isinstance(error, NotAPushedFolder):
         return not error.masters_error or bool(container.command or container.args)
@@ -268,7 +271,7 @@ class _PullReport:
     def progress(self, arrived_bytes: int, total_bytes: int) -> None:
         self.amount = f": {arrived_bytes / 1e6:.1f} of {total_bytes / 1e6:.1f} MB" if total_bytes else ""
         if self.context.why_no_images and not total_bytes:
-            # The store reports a total of 0 when a pull begins, before it knows if this is a pushed folder.
+            # The size is not known yet. Do not report a pull yet, as the image may not be a pushed folder.
             return
         if not self.began:
             self.began = time.monotonic()

@@ -5,7 +5,7 @@ delete theirs. It reports in the namespace's conditions what is left. Once nothi
 `kubernetes` finalizer, and the store then removes the namespace.
 
 `objects.mutate` reads an object, lets a function change it, and writes it back. `unless_gone` ignores the
-error if the object no longer exists.
+error if the object no longer exists. Namespaces are cluster-scoped, so they are read with the namespace "".
 """
 
 from collections.abc import Mapping, Sequence
@@ -31,9 +31,9 @@ from orchestra.store.informer import Informer
 # namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched
 # here.
 RECHECK_NS = 5_000_000_000
-# The cooldown is the least time between two reconciles of a namespace. `cooldown_ns_for` returns one that
-# suits a controller that only reads its objects: 50 ms for a thousand. This controller needs a longer one,
-# because each reconcile repeats the delete of every object that is still terminating.
+# The cooldown is the least time between two reconciles of a namespace. It is `cooldown_ns_for(objects)` times
+# this factor, which gives one second for a thousand objects. It has to be long because each reconcile repeats
+# the delete of every object that is still terminating.
 _COOLDOWN_FACTOR = 20
 
 
@@ -107,8 +107,8 @@ class NamespacesReconciler:
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
-        # Wait until this process knows all CustomResourceDefinitions, so that `kinds.stored`, the list of all
-        # built-in and custom kinds, is complete.
+        # `defined` tracks the CustomResourceDefinitions. Wait until it is up to date, so that `kinds.stored`
+        # returns all built-in and custom kinds.
         await self._objects.defined.catch_up()
         # 1 for each kind of which the namespace has any object, and otherwise 0.
         counts = {}
@@ -117,11 +117,11 @@ class NamespacesReconciler:
             counts[kind] = len(page.items)
         # The plan has the kinds to `delete` now, and whether to `finalize`, that is, to remove the finalizer.
         plan = namespaces.plan(NamespaceObserved(namespace, counts))
-        # An aggregated server that runs in this namespace is asked to delete its objects while its pods still
-        # run, and its result is ignored. The other servers are asked only once the namespace's pods are gone.
+        # An aggregated server that runs in this namespace stops with the namespace's pods. So ask it first to
+        # delete its objects, as a best effort. The other servers are asked only once the pods are gone.
         await self._apis.delete_namespace_content(key, from_servers_in_namespace=True)
         remote = (
-            NamespaceDeletionResult({}, [], [])
+            NamespaceDeletionResult(remaining={}, undiscovered=[], undeleted=[])
             if POD in plan.delete
             else await self._apis.delete_namespace_content(key, from_servers_in_namespace=False)
         )
@@ -164,11 +164,10 @@ class NamespacesReconciler:
         await unless_gone(self._objects.mutate(NAMESPACE, "", name, change, subresource="status", uid=uid))
 
     async def _finalize(self, namespace: core.Namespace) -> None:
-        def change(live: core.Namespace) -> bool:
+        def change(live: core.Namespace) -> None:
             kept = [name for name in live.spec.finalizers if name != FINALIZER]
             del live.spec.finalizers[:]
             live.spec.finalizers.extend(kept)
-            return True
 
         name = namespace.metadata.name
         uid = namespace.metadata.uid

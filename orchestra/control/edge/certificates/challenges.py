@@ -1,8 +1,8 @@
 """Makes the nodes' HTTP proxies answer an ACME server's HTTP-01 challenges (RFC 8555, §8.3).
 
-The proxies serve Ingresses and Gateways by a route table. An `Edge` has that `table`, delivers it to the
-nodes, and collects their reports in `proxies`. While it orders a certificate, `acme_orders.py` temporarily
-puts rules into the table that answer each challenge with a fixed text.
+The proxies serve Ingresses and Gateways according to a route table. `Edge` is the part of the control plane
+that holds this table (`edge.table`), sends it to the nodes, and collects their status (`edge.proxies`). While
+`acme_orders.py` orders a certificate, it uses this module to add a rule with a fixed response per challenge.
 
 A front is a port on which the proxies listen. Its name is "nodes/PORT" on the nodes' own addresses, or
 "NAMESPACE/GATEWAY/PORT" on a Gateway's address. A source is the object that owns some rules in the table.
@@ -28,8 +28,8 @@ from orchestra.pb import routes_v1_pb2 as routes
 _PATH: Final = "/.well-known/acme-challenge/"
 # How long the nodes may take to apply the rules.
 _APPLY_SECONDS: Final = 60
-# The creation time that the challenges' source gets, far in the future. If an Ingress or a Gateway defines
-# the same front, the table then uses that definition, because it prefers the oldest source.
+# The creation time of the source that owns the challenge rules. If several sources define the same front, the
+# table uses the oldest. With this time, an Ingress or a Gateway always takes precedence.
 _FAR_FUTURE: Final = 2**62
 
 
@@ -43,7 +43,10 @@ def _http_fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
     These are the nodes' front, those of the namespace's Gateways, and those of any Gateway that serves one of
     the hosts.
     """
-    owners = {front.rpartition("/")[0] for host in hosts for front, _, _ in edge.table.sources_of(host)}
+    # The owner of a front is its name without the port.
+    owners = {
+        front.rpartition("/")[0] for host in hosts for front, _created, _source in edge.table.sources_of(host)
+    }
     return [
         front.name
         for front in edge.table.fronts()
@@ -67,6 +70,7 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
             while not all(edge.proxies.front_status(front).is_known for front in fronts):
                 changed.clear()
                 await changed.wait()
+            # `wait_applied` waits only for connected nodes, and more may have connected in the meantime.
             await edge.wait_applied()
     except TimeoutError:
         return f"a node has not applied it within {_APPLY_SECONDS} s"
@@ -77,10 +81,10 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
     if any(not conflict.winner for conflict in edge.table.conflicts_of(source)):
         return "the host has too many rules"
     statuses = [edge.proxies.front_status(front) for front in fronts]
-    # A proxy may have refused the rules. Otherwise a status lists in `nodes` those that serve its front.
     if refusal := edge.proxies.refusal_reason(source):
         return refusal
-    return "" if any(each.nodes for each in statuses) else statuses[0].why_unserved
+    is_served_by_some_node = any(each.nodes for each in statuses)
+    return "" if is_served_by_some_node else statuses[0].why_unserved
 
 
 @contextlib.asynccontextmanager
@@ -97,11 +101,11 @@ async def serving_challenges(
         return
     source = f"Secret/{key[0]}/{key[1]}"
     fronts = _http_fronts(edge, key[0], [host for host, _, _ in answers])
-    own_fronts = []
+    new_fronts = []
     if not fronts:
         # Nothing listens on port 80 yet, so the challenge opens it.
         fronts = [node_front_name(80)]
-        own_fronts = [routes.Front(name=node_front_name(80), port=80)]
+        new_fronts = [routes.Front(name=node_front_name(80), port=80)]
     # A `HostPart` holds the rules that this source adds to one host name on one front.
     hosts: dict[HostKey, HostPart] = {}
     for host, token, text in answers:
@@ -109,7 +113,7 @@ async def serving_challenges(
         rule = routes.Rule(source=source, path=path, answer=routes.Answer(status=200, text=text))
         # `rank_rule` gives a rule its precedence. Rules of the tier CHALLENGE come before all others.
         hosts |= {HostKey(front, host): HostPart([rank_rule(rule, Tier.CHALLENGE)]) for front in fronts}
-    edge.table.put(SourceRoutes(source, _FAR_FUTURE, hosts, own_fronts))
+    edge.table.put(SourceRoutes(source, created=_FAR_FUTURE, hosts=hosts, fronts=new_fronts))
     try:
         if why := await _why_not_served(edge, source, fronts):
             raise ChallengeNotServed(f"the authority's challenge cannot be answered on port 80: {why}")

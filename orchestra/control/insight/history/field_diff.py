@@ -28,8 +28,8 @@ _NOISE: Final = frozenset(
 
 
 def changed_fields(old: dict[str, Any], new: dict[str, Any], *, with_values: bool) -> list[str]:
-    """Returns a line for each of the first fields in which two objects differ, as `spec.replicas: 3 → 5`."""
-    found = list(islice(_differences("", old, new, 0), FIELDS_MAX + 1))
+    """Returns lines such as `spec.replicas: 3 → 5` for at most FIELDS_MAX fields that differ."""
+    found = list(islice(_differences(path="", old=old, new=new, depth=0), FIELDS_MAX + 1))
     lines = []
     for path, before, after in found[:FIELDS_MAX]:
         line = path[:_PATH_CHARS_MAX]
@@ -50,7 +50,7 @@ def _differences(path: str, old: Any, new: Any, depth: int) -> Iterator[tuple[st
     if before is None or after is None or depth >= _DEPTH_MAX or not (before or after):
         yield path, old, new
     elif before == after:
-        # The lists have the same items, and differ only in their order.
+        # The lists differ only in the order of their items. The line reads "PATH: one order → another".
         yield path, "one order", "another"
     else:
         for part in {**before, **after}:
@@ -64,9 +64,11 @@ def _children(path: str, value: Any) -> dict[str, Any] | None:
     if isinstance(value, dict):
         return {f"{path}.{key}".lstrip("."): each for key, each in value.items()}
     if isinstance(value, list) and all(isinstance(each, dict) and "name" in each for each in value):
-        # The name is part of the path already, so it is marked as absent, and gets no line of its own.
+        # The path already contains an item's name. Hide the field `name`, so that it gets no line of its own.
         named = {f"{path}[{each['name']}]": {**each, "name": _ABSENT} for each in value}
-        if len(named) == len(value) and all(len(each) > 1 for each in value):
+        has_unique_names = len(named) == len(value)
+        all_have_fields_besides_name = all(len(each) > 1 for each in value)
+        if has_unique_names and all_have_fields_besides_name:
             return named
     return None
 

@@ -5,8 +5,9 @@ Source: Kubernetes' ValidateEnv and ValidateEnvFrom.
 A *lenient* error rejects a write through the Kubernetes REST API. A write through Orchestra's own gRPC API
 succeeds with a warning, so that manifests which Orchestra 0.4.0 accepted keep working.
 
-Where Kubernetes reports an error at another path than we do, `with_kubernetes_path` records that path for
-REST clients. The checks in `names` return an error message, or None if the text is valid.
+`errors.with_kubernetes_path(path, kubernetes_path)` makes REST clients see an error at the field path where
+Kubernetes reports it, instead of at the more exact `path`. The checks in `names` return an error message, or
+None if the text is valid.
 """
 
 from collections.abc import Mapping
@@ -50,7 +51,7 @@ def validate_environment(
 
 
 def _source_name_problem(text: str) -> str | None:
-    """Checks a ConfigMap's or Secret's name in envFrom. Kubernetes lets it end in "-", like generateName."""
+    """Checks a ConfigMap's or Secret's name in envFrom. Kubernetes accepts a trailing "-" there."""
     return names.dns_subdomain(text + "a" if text.endswith("-") and len(text) > 1 else text)
 
 
@@ -82,8 +83,8 @@ def _validate_file_key_ref(
     errors: FieldErrors, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
 ) -> None:
     errors.require_fields(path, file, "volumeName", "path", "key")
-    # The check returns a message if the path is absolute or contains "..".
-    if names.local_path(file.path):
+    is_outside_volume = bool(names.local_path(file.path))
+    if is_outside_volume:
         errors.invalid(f"{path}.path", file.path, "must be a path inside the volume")
     if file.volumeName and file.volumeName not in volumes:
         errors.lenient.not_found(f"{path}.volumeName", file.volumeName)

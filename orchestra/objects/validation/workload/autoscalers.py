@@ -2,8 +2,9 @@
 
 `errors` collects the violations. The functions of `names` check the syntax of a name, and return an error
 message or None. For example, `names.path_segment` accepts a name that fits into one segment of a URL path.
-`check_not_empty` reports a field as required if the given value is empty or False. `with_paths` pairs each
-item of a list with its field path. A Quantity's field `string` is its text, such as "500m".
+`errors.check_required` applies such a function, and reports an empty value as "Required value".
+`check_not_empty` reports "Required value" if the given value is empty or False. `with_paths` pairs each item
+of a list with its field path. A Quantity's field `string` is its text, such as "500m".
 """
 
 from typing import Any, Final, Literal
@@ -29,7 +30,7 @@ _PERIOD_SECONDS_MAX = 1800
 
 def validate_autoscaler(errors: FieldErrors, spec: v2.HorizontalPodAutoscalerSpec) -> None:
     """Checks a spec whose defaults have been set."""
-    errors.at_least("spec.minReplicas", spec.minReplicas, 1)
+    errors.at_least("spec.minReplicas", spec.minReplicas, minimum=1)
     if spec.maxReplicas < 1:
         errors.invalid("spec.maxReplicas", spec.maxReplicas, "must be greater than 0")
     if spec.maxReplicas < spec.minReplicas:
@@ -74,7 +75,7 @@ def _validate_metric(errors: FieldErrors, metric: v2.MetricSpec, path: str) -> N
 
 
 def _validate_metric_source(errors: FieldErrors, field: _SourceField, source: Any, path: str) -> None:
-    """Checks a metric source. `source` is the MetricSpec's field `field`, which decides its type."""
+    """Checks a metric source, such as a PodsMetricSource. `field` is its name in the MetricSpec."""
     target = source.target
     field_path = f"{path}.target"
     has_value = target.HasField("value")
@@ -154,7 +155,7 @@ def _validate_scaling_rules(errors: FieldErrors, rules: v2.HPAScalingRules, path
         errors.invalid(field_path, window, "must be greater than or equal to zero")
     elif window > _WINDOW_SECONDS_MAX:
         errors.invalid(field_path, window, f"must be less than or equal to {_WINDOW_SECONDS_MAX}")
-    errors.one_of_if_set(path, rules, "selectPolicy", ("Disabled", "Max", "Min"))
+    errors.one_of_if_set(path, rules, field="selectPolicy", supported=("Disabled", "Max", "Min"))
     for field_path, policy in with_paths(f"{path}.policies", rules.policies):
         check_supported(errors, f"{field_path}.type", policy.type, ("Percent", "Pods"))
         for field in ("value", "periodSeconds"):

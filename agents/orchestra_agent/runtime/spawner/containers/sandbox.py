@@ -18,15 +18,15 @@ if TYPE_CHECKING:
 class Sandbox(Serializable):
     """One pod's sandbox. Open file descriptors keep its namespaces alive without a process."""
 
-    # At an upgrade, the spawner hands its state over to its new version (see `spawner/state.py`). This maps
-    # attributes to their names in that state, where an earlier release has named them differently.
+    # At an upgrade, the spawner serializes its objects for its new version (see `spawner/state.py`). These
+    # attributes have been renamed, and are still serialized under their old names: {attribute: old name}.
     STATE_FIELDS: ClassVar = {"rootfs": "shared", "pause_pidfd": "pause", "lease_over": "over"}
 
     def __init__(self, pod: str) -> None:
         # The pod's uid.
         self.pod = pod
-        # The pod's part of its containers' root file systems, such as /etc/hosts and /dev/shm. None if the
-        # node runs containers without namespaces.
+        # The files that all of the pod's containers share, such as /etc/hosts and /dev/shm. None if the node
+        # runs containers without Linux namespaces.
         self.rootfs: PodRootfs | None = None
         # hostPID.
         self.host_pids = False
@@ -41,9 +41,9 @@ class Sandbox(Serializable):
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []
-        # Whether the pod is killed when the node's lease expires, as after losing contact with the control
-        # plane. This keeps a StatefulSet's pod, for example, from running at the same time as its replacement
-        # on another node. See `server/lease.py`.
+        # Whether the pod is killed when the node's lease expires. The lease (not a Kubernetes Lease object)
+        # is the control plane's promise not to start a replacement for the pod on another node before a
+        # certain time. So the pod never runs at the same time as its replacement. See `server/lease.py`.
         self.leased = False
         # Whether the lease has expired for this pod. No container may then start in this sandbox.
         self.lease_over = False

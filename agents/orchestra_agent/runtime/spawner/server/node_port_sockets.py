@@ -1,9 +1,11 @@
 """Keeps the listening sockets of NodePort Services open while the agent restarts.
 
-Where nftables rules cannot serve a node port, the agent (the node's daemon) accepts and forwards its
-connections itself. The spawner, the parent process of the node's containers, outlives the agent and holds
-these sockets. So clients that connect during a restart wait for the new agent instead of being refused. The
-parameter `sockets` maps "HOST PORT" to the spawner's file descriptor of the socket that listens there.
+Some node ports are not served by nftables rules, for example on a node without a pod network. The node agent
+(like the kubelet) then accepts and forwards their connections itself. The spawner, the parent process of the
+node's containers, outlives the agent and holds these sockets. So clients that connect during a restart wait
+for the new agent instead of being refused.
+
+The parameter `sockets` maps "HOST PORT" to the spawner's file descriptor of the socket that listens there.
 """
 
 from __future__ import annotations
@@ -15,7 +17,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-# How long the sockets stay open without an agent. On a small machine an agent starts in about ten seconds.
+# `daemon.py` closes the sockets once no agent has been connected to the spawner for this many seconds. On a
+# small machine an agent starts in about ten seconds.
 HOLD_S = 20.0
 _BACKLOG = 1024
 

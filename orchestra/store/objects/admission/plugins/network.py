@@ -4,12 +4,12 @@ Orchestra records the cluster's address ranges in the ServiceCIDR named `kuberne
 its spec, and those for pods in an annotation. Orchestra has a built-in Ingress controller, whose IngressClass
 is OWN_CLASS.
 
-A plugin runs for its `kinds` and `operations`: `mutate` before validation, and `admit` after it. A
-`LookupPlugin` reads other objects through `_lookups`.
+A plugin runs for its `kinds` and `operations` (by default only CREATE): `mutate` before validation, and
+`admit` after it. A `LookupPlugin` reads other objects through `_lookups`.
 
 In a `Request`, `obj` is the object being written and `old` the stored one, or None for a create. `existing`
-is the same as `old`, for code that knows that there is a stored object. `reservations` are the node ports and
-cluster IPs that the write acquires or releases.
+is `old` with a type that excludes None. `reservations` are the node ports and cluster IPs that the write
+acquires or releases.
 """
 
 from dataclasses import replace
@@ -50,11 +50,10 @@ class ServiceRanges(LookupPlugin["networking.ServiceCIDR"]):
         cidrs = {each.metadata.name: each for each in (*others, request.obj)}
         services = tuple(service_networks(cidrs.values()))
         if KUBERNETES in cidrs:
-            # Check the cluster's pod and Service ranges as they would be after this write. The result is ""
-            # if there is no conflict.
-            why = range_conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
-            if why:
-                raise request.forbidden(why)
+            # The cluster's pod and Service ranges as they would be after this write.
+            ranges = replace(ranges_of(cidrs[KUBERNETES]), services=services)
+            if conflict_message := range_conflict(ranges):
+                raise request.forbidden(conflict_message)
 
 
 class DefaultIngressClass(LookupPlugin["networking.Ingress"]):
@@ -67,8 +66,8 @@ class DefaultIngressClass(LookupPlugin["networking.Ingress"]):
         if ingress.spec.HasField("ingressClassName") or CLASS_ANNOTATION in ingress.metadata.annotations:
             return
         if defaults := await self._lookups.get_all(request, INGRESS_CLASS, only=is_default):
-            # Prefer a user's class. Once that is marked as the default, a controller removes the mark from
-            # OWN_CLASS, but it may not have done so yet.
+            # OWN_CLASS is meant to be the default only while no other class is. A controller removes its
+            # is-default-class annotation, but may not have done so yet.
             others = [each for each in defaults if each.metadata.name != OWN_CLASS] or defaults
             newest = max(others, key=lambda each: each.metadata.creationTimestamp.seconds)
             ingress.spec.ingressClassName = newest.metadata.name
@@ -92,8 +91,7 @@ class MissingIngressClass(LookupPlugin["networking.Ingress"]):
         if await self._lookups.get_uncached(INGRESS_CLASS, name) is not None:
             return
         own = await self._lookups.get_uncached(INGRESS_CLASS, OWN_CLASS)
-        # `is_served` is false if the class names another controller, or has the annotation
-        # orchestra.dev/disabled: "true".
+        # `is_served` says whether the built-in Ingress controller serves the Ingresses of a class.
         if own is not None and is_served(own):
             request.write_options.warn(
                 f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
@@ -125,8 +123,8 @@ class ServiceAllocation(Plugin["core.Service"]):
             )
         elif request.operation is not DELETE and not request.subresource:
             # `plan` returns reservations, which are committed in the same transaction as the Service.
-            # `strict` is set for writes through the REST API, and refuses an address outside the service
-            # ranges, as Kubernetes does. Writes through Orchestra's own gRPC API may use such an address.
+            # With `strict`, a cluster IP outside the Service ranges is refused, as in Kubernetes. It is true
+            # for a Service written through the REST API, but not through Orchestra's own gRPC API.
             ports = await self._ports.plan(new, old)
             addresses = await self._addresses.plan(new, old, strict=request.write_options.strict)
             request.reservations += ports + addresses
