@@ -5,8 +5,8 @@ configuration.
 """
 
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
-# An environment variable that tells a container where the folder is. Its value is MOUNT_PATH, or the folder's
-# path on the node if the node runs containers without Linux namespaces, and so cannot mount it.
+# The environment variable that tells a container which folder has these files. That is normally MOUNT_PATH.
+# Orchestra can also run containers as plain processes, without mounts. It is then a folder of the node.
 FOLDER_VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
 
 # The names of the files in the folder.

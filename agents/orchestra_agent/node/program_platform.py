@@ -1,8 +1,9 @@
 """Detects the architecture of the node's installed programs, its Python version and its C library.
 
-The command `orchestra push` builds and uploads images. An image that it builds without a base image runs on
-the node's own interpreter and libraries, so it has to match these three properties, which a `NodeTarget`
-holds. They become labels of the Node, and select an image from a multi-platform index.
+Unlike Kubernetes, Orchestra can run an image that contains only an application, and uses the Python and the
+libraries that are installed on the node. Such an image has to match the node in these three properties, which
+a `NodeTarget` holds. The node agent publishes them as labels of its Node, and uses them to select an image
+from a multi-platform index.
 """
 
 import os
@@ -29,7 +30,7 @@ def platform_of_programs(machine: str, bits: int) -> Platform:
         return Platform("linux", "arm", f"v{arm[1]}")
     if re.fullmatch(r"i\d86", machine) or (bits, kernel.architecture) == (32, "amd64"):
         return Platform("linux", "386")
-    # ARM_ON_64_BITS is linux/arm/v8.
+    # ARM_ON_64_BITS is the platform linux/arm/v8: 32-bit programs on a 64-bit Arm kernel.
     return ARM_ON_64_BITS if (bits, kernel.architecture) == (32, "arm64") else kernel
 
 
@@ -41,8 +42,8 @@ def own_platform() -> Platform:
 def python_version(path: str = DEFAULT_PATH) -> str:
     """Returns the version, such as "3.11", of the first python3 in `path`, which need not be the running one.
 
-    The default `path` is the PATH of a container whose image sets none. The result is NO_PYTHON if there is
-    no python3, and "" if its version cannot be determined.
+    The default `path` is the PATH of a container whose image sets none. The result is "none" (NO_PYTHON) if
+    there is no python3, and "" if its version cannot be determined.
     """
     programs = (f"{folder}/python3" for folder in path.split(":"))
     if not (program := next((each for each in programs if os.access(each, os.X_OK)), "")):

@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 
 
 class PackedPod:
-    """The compressed checkpoint (the serialized state) and the last status report of an idle worker."""
+    """The compressed checkpoint (the serialized state) and the last status of a finished pod's worker."""
 
     __slots__ = ("_checkpoint", "_context", "_report")
 
     def __init__(self, worker: PodWorker) -> None:
-        # `ports` has the ports on which each container listens.
+        # `ports` has each container's port numbers. They are saved because the node may have chosen them.
         text = checkpoint.dump(worker.state, worker.pod, worker.network.ports)
         self._checkpoint = zlib.compress(text.encode(), level=1)
         self._report = worker.pod_report().SerializeToString()

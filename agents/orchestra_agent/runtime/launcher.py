@@ -1,8 +1,8 @@
 """Starts the node's spawner, connects to a running one, and kills the processes that a dead one has left.
 
 The spawner is the process that runs the node's containers, and it outlives the agent (the node's daemon).
-Every process of these containers carries the node's tag, a random number by which it can be found later. The
-tag is stored in the unused resource limit RLIMIT_LOCKS, which children inherit (see `process_tags`).
+Every process of these containers is marked with the node's "tag", a random number, so that it can be found
+later. The mark is a value of RLIMIT_LOCKS, a resource limit that Linux ignores and that children inherit.
 `LocalRuntime.open` uses this module when the agent starts.
 """
 
@@ -24,15 +24,15 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.spawner.linux import process_tags
 
 # The spawner's `python -c` program. Its first argument is the directory that contains `orchestra_agent`.
-# `protect_at_start` makes the spawner run from a read-only mount of the Python executable. A container could
-# otherwise overwrite that file through /proc/self/exe (CVE-2019-5736).
+# A container could overwrite the Python executable through /proc/self/exe (CVE-2019-5736). So
+# `protect_at_start` bind-mounts that file read-only, and runs the same command line again with execve(2).
 _BOOTSTRAP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
     "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
     "from orchestra_agent.runtime.spawner.main import main; sys.exit(main(sys.argv[2:]))"
 )
-# Directories that are hidden from containers:
-# Where the documentation tells users to keep the data of masters (control plane processes).
+# The next three directories are hidden from containers. This one is the usual data directory of a master (a
+# control plane process).
 _MASTERS_DATA = Path("/var/lib/orchestra")
 # The credentials for joining the cluster, and the passwords of registries.
 _CONFIGURATION = Path("/etc/orchestra")
@@ -43,9 +43,9 @@ _SPAWNER = Path(spawner.__file__).parent
 # A killed process exits only when it is scheduled, which takes a while on a busy machine.
 _KILL_TIMEOUT_S = 10.0
 _KILL_PAUSE_S = 0.002
-# File descriptors that a new spawner inherits and keeps open. `network/rootless/setup.py` adds a connection
-# to the process that holds the user and network namespaces of a rootless agent. The open connection keeps
-# that process running for the spawner's pods, even after the agent exits.
+# File descriptors that a new spawner inherits and keeps open. Only an agent without root has one, which
+# `network/rootless/setup.py` puts here: a socket to a helper process that holds the node's user and network
+# namespaces. The spawner's copy of the socket keeps that helper running for the pods after the agent exits.
 HELD_BY_SPAWNER: list[int] = []
 
 
@@ -93,9 +93,9 @@ class SpawnerFiles:
     def node_tag(self) -> int:
         """Returns the node's tag, which is created at the first start. Repairs the files that store it.
 
-        Without the tag, a dead spawner's processes cannot be found. The control plane also uses the tag to
-        tell a restarted agent from a second agent with the same node name. The tag is therefore stored in two
-        files, and survives damage to either.
+        Without the tag, a dead spawner's processes cannot be found. The agent also sends it to the control
+        plane, which can then tell a restart of this agent from another agent that uses the same node name.
+        The tag is therefore stored in two files, and survives damage to either.
         """
         plain = _read_words(self.tag)
         checked = _read_words(self.tag_copy)
@@ -167,6 +167,7 @@ def clear_leftovers(data_dir: Path) -> int:
         if not leftovers and not spawners:
             break
         for pid in (*spawners, *leftovers):
+            # Sends SIGKILL only if the process is still marked with the tag, because pids are reused.
             process_tags.kill(pid, node_tag)
         killed.update(leftovers)
         time.sleep(_KILL_PAUSE_S)
@@ -184,6 +185,7 @@ def _hidden_directories(directory: Path) -> list[str]:
     # The users' client configurations, with their tokens.
     homes = {Path(os.path.expanduser("~/.orchestra")), *map(Path, glob.glob("/home/*/.orchestra"))}
     candidates = [_MASTERS_DATA, _CONFIGURATION, _POD_LOGS, *homes, *parent.glob("orchestra-*")]
+    # A directory with `master.keys` is a master's data directory, and one with `agent.lock` is an agent's.
     for marker_file in ("master.keys", "agent.lock"):
         candidates += (Path(path).parent for path in glob.glob(f"{glob.escape(str(parent))}/*/{marker_file}"))
     if (parent / "masters.json").exists():
@@ -214,12 +216,11 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
     ready_r, ready_w = os.pipe()
     directory = files.directory.resolve()
     arguments = ["start", str(listener.fileno()), str(files.node_tag()), runtime, str(linger_s), str(ready_w)]
-    # Orchestra's code and its Python are in these directories. The spawner keeps them visible in containers
-    # even if they are below /tmp, where each container gets a private directory.
+    # Orchestra's code and its Python are in these directories. A container that runs on the node's files gets
+    # an empty /tmp. The spawner keeps these directories visible to it even if they are below /tmp.
     programs = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
     arguments += [str(directory), *programs, *_hidden_directories(directory)]
     try:
-        # Forking is safe although the agent has threads: Popen runs no Python code between fork and exec.
         with (files.directory / "spawner.log").open("ab") as output:
             process = subprocess.Popen(
                 [*spawner_program(), *arguments],
@@ -247,7 +248,7 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
         connection.close()
         log_path = files.directory / "spawner.log"
         raise RuntimeFailure(answer.removeprefix("!") or f"the spawner did not start: see {log_path}")
-    # A spawner without root on the host creates a PID namespace, and has to fork to enter it. The process
-    # that was started here has then exited, and its child is the spawner.
+    # A spawner that does not run as the host's root forks once at its start, to enter a new PID namespace.
+    # The process that was started here has then exited, and its child is the spawner.
     has_exited = os.waitpid(process.pid, os.WNOHANG)[0] != 0
     return (0 if has_exited else process.pid), connection

@@ -26,9 +26,9 @@ def open_channel(
 ) -> Channel:
     """Returns a channel to one server. It connects at the first call, and reconnects with back-off.
 
-    session: use the keep-alive of the long-lived stream from a node's daemon to a control plane server. It
-        detects a dead peer within 3 s, also between calls.
-    keepalive: other keep-alive settings, which override `session`.
+    session: whether the channel is for a "session", the permanent stream from a node agent (Orchestra's
+        kubelet) to the control plane. Such a channel pings every second, and detects a dead peer within 3 s.
+    keepalive: the ping settings to use, regardless of `session`.
     tls: None for plain text.
     Raises: UsageError for an invalid address.
     """

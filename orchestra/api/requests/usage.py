@@ -5,8 +5,8 @@ node, like the kubelet. Of the masters (the control-plane processes), one is ele
 keeps one stream, its session, open to the leader, whose `AgentHub` holds all sessions. So the other masters
 forward each request to the leader.
 
-`hub.usage(node)` returns a node's last heartbeat, which has its CPU and memory usage. `hub.usage_queries.ask`
-requests new measurements from an agent, and returns None if they do not arrive in time.
+A heartbeat is an agent's periodic message with its node's CPU and memory usage. `hub.usage(node)` returns the
+latest one. `hub.usage_queries.ask` requests new measurements from an agent, and returns None on a timeout.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
 _SERVICE: Final = metrics.DESCRIPTOR.services_by_name["Metrics"].full_name
-# How many agents are queried concurrently. Each may take a second to measure its pods.
+# How many agents are queried concurrently.
 _CONCURRENT_QUERIES_MAX: Final = 500
 
 
@@ -95,8 +95,8 @@ class MetricsService:
             if report is None:
                 continue
             for usage in report.pods:
-                # All tasks that build long API responses share a time budget for each iteration of the event
-                # loop. Once it is spent, this waits for a later iteration.
+                # Lets other tasks run if building API responses has taken too much of this event loop
+                # iteration.
                 await yield_if_due(for_response=True)
                 if usage.uid in running:
                     response.pods.append(usage)
@@ -117,8 +117,9 @@ class MetricsService:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         # This raises Unavailable if the agent is not connected.
         session = session_of_node(hub, node)
-        # HEALTH only checks that the agent is connected. READINGS asks for the usage since the previous such
-        # query, so a client's query would leave a gap in the usage history that the leader records with it.
+        # HEALTH asks only whether the agent is connected, which was just checked. READINGS is not for
+        # clients: an agent reports each reading only once, and the leader needs all of them for its history
+        # of the pods' usage. Both get an empty response, as does an unknown value.
         if (
             request.detail in (metrics.HEALTH, metrics.READINGS)
             or request.detail not in metrics.Detail.values()
@@ -154,8 +155,8 @@ class MetricsService:
         by_labels, by_fields = parse_selectors(kind, request.label_selector, fields)
         # A request asks for pages by setting a `limit`.
         if wants_pages(request):
-            # This limits the total size of the Nodes or Pods. That also limits the response, because each
-            # usage entry is smaller than the object that it describes.
+            # PAGE_BYTES_MAX limits the total size of the Nodes or Pods. The response stays below it too,
+            # because an object's NodeUsage or PodUsage is smaller than the object.
             page = await list_bounded_page(
                 self._objects,
                 kind,
@@ -183,13 +184,14 @@ def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
     usage = metrics.NodeUsage(
         name=node.metadata.name,
         labels=node.metadata.labels,
-        window_ms=hub.heartbeat_ms,
+        window_ms=hub.heartbeat_ms,  # The interval between heartbeats.
         allocatable_cpu_millis=allocatable.get("cpu", 0),
         allocatable_memory_bytes=allocatable.get("memory", 0),
     )
-    # The free space on the disk that has the agent's data directory.
-    if (free := hub.resources.capacity.free_bytes.get(node.metadata.name)) is not None:
-        usage.disk_free_bytes = free
+    # The free space that the agent has reported for the disk with its data directory.
+    disk_free_bytes = hub.resources.capacity.free_bytes.get(node.metadata.name)
+    if disk_free_bytes is not None:
+        usage.disk_free_bytes = disk_free_bytes
     heartbeat = hub.usage(node.metadata.name)
     if heartbeat is not None:
         usage.usage.cpu_millis = heartbeat.cpu_millis

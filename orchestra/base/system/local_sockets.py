@@ -19,6 +19,7 @@ _NLM_F_REQUEST: Final = 1
 _TCP_ESTABLISHED: Final = 1
 # struct nlmsghdr: length, type, flags, sequence number and port ID.
 _HEADER: Final = struct.Struct("=IHHII")
+# INET_DIAG_NOCOOKIE: look the socket up by its addresses alone.
 _NO_COOKIE: Final = b"\xff" * 8
 # The offsets of idiag_state and idiag_uid in struct inet_diag_msg. idiag_inode follows the uid.
 _STATE_OFFSET: Final = 1
@@ -29,7 +30,7 @@ _IpAndPort = tuple[_Ip, int]
 
 
 class SocketOwner(NamedTuple):
-    """The user that created a socket, and the socket's inode, which is 0 until a process has accepted it."""
+    """The user that created a socket, and its inode. A server's socket has inode 0 until accept(2)."""
 
     uid: int
     inode: int
@@ -84,8 +85,8 @@ def _owner_from_netlink(source: _IpAndPort, destination: _IpAndPort) -> SocketOw
             _HEADER.pack(_HEADER.size + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0) + request
         )
         answer = kernel.recv(4096, socket.MSG_DONTWAIT)
-    # If there is no such connection, the kernel may return a listening socket. A closed socket is reported
-    # with uid 0. So the state must be checked.
+    # Only an established socket counts. If the connection does not exist, the kernel may report a socket that
+    # listens on the peer's port instead. And it reports a closed socket with uid 0, as if root owned it.
     message_type = _HEADER.unpack_from(answer)[1]
     if message_type != _SOCK_DIAG_BY_FAMILY or answer[_HEADER.size + _STATE_OFFSET] != _TCP_ESTABLISHED:
         return None

@@ -47,10 +47,11 @@ def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str |
 
     Raises: PortTaken.
     """
-    # The greeting is a line with a checksum of `path`. The right forwarder echoes it before its answer.
+    # `hello` is a line with a checksum of `path`. Only this profile's forwarder sends the same line back. It
+    # then sends the reason why it reaches no master, or nothing.
     hello = greeting(path)
     with socket.socket() as connection:
-        # Windows retries a connection to a closed port for seconds.
+        # A short timeout, because on Windows connecting to a closed port takes seconds to fail.
         connection.settimeout(0.5)
         if connection.connect_ex((FORWARDER_ADDRESS, port)):
             return None
@@ -90,10 +91,10 @@ def _start_forwarder(path: str) -> None:
 
 
 def _register_client(path: str) -> None:
-    """Keeps the forwarder running for as long as the calling client does.
+    """Tells the forwarder not to exit while the client that has run this plugin is alive.
 
-    It creates a file named by the client's pid, in a folder that the forwarder reads. Some clients, such as
-    kr8s and lightkube, run the plugin only once, however long they live.
+    It creates a file named by the client's pid, in a folder that the forwarder reads. This is for client
+    libraries that ignore the credentials' expiry: they never run the plugin again to restart the forwarder.
     """
     if not IS_WINDOWS:
         os.makedirs(clients_folder(path), 0o700, exist_ok=True)
@@ -118,7 +119,8 @@ def credential(path: str) -> dict[str, Any]:
         "token": profile.token,
         "clientCertificateData": profile.certificate,
         "clientKeyData": profile.key,
-        # At the expiry the client runs the plugin again, which restarts a forwarder that has died.
+        # The credentials do not really expire that soon. The time only makes the client run the plugin again,
+        # which restarts the forwarder if it has died.
         "expirationTimestamp": time.strftime(
             "%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + RENEWAL_SECONDS)
         ),

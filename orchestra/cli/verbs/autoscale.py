@@ -101,7 +101,7 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
         resources = ["cpu"]
     for resource in resources:
         for container in pod.containers:
-            # A limit counts too, because it is the default of the request.
+            # `pod.resources` are the pod-level resources. A missing request defaults to the limit.
             requirements = (container.resources, pod.resources)
             if not any(resource in each.requests or resource in each.limits for each in requirements):
                 return (
@@ -114,9 +114,9 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
 
 async def _autoscale(session: Session) -> int:
     spec = _spec_from_flags(session)
-    # A ChangePrinter reads --dry-run and prints the results. Its `finish` prints the objects for --output.
+    # `changes.report` prints a line for each object. With -o json or yaml, `finish` prints the objects.
     changes = ChangePrinter(session)
-    # Fetches the objects that the command line names, which may be custom objects. The errors for those that
+    # Fetches the objects that the command line names, including custom resources. The errors for those that
     # cannot be fetched are kept in `found.failures`, and raised at the end.
     found = await find(session, custom=True)
     if not found.objects and not found.failures:

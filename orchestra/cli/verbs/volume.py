@@ -5,9 +5,9 @@ PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a 
 
 - the volume's snapshots, and its "replica", a regularly updated copy on another node. Each is a `Copy`, whose
   `time` is in Unix seconds. `Copies.all` returns the snapshots and the replica together;
-- the "task" that is in progress, such as a move. Its `verb` is its type, and `title(task)` returns a phrase
-  such as "move to n2";
-- "chores": data that nodes still have to clean up;
+- the `task` that is in progress. Its `verb` is the operation, such as MOVE or RESTORE, and `title(task)`
+  describes it for the user, as in "move to n2";
+- `chores`: pending cleanups, such as deleting the volume's folder on its old node after a move;
 - the `problem`: why the last attempt to update the replica failed, or "".
 
 A command only writes a task into that record and watches it. A controller in the leading master (control
@@ -109,6 +109,7 @@ async def _cancel(session: Session) -> int:
         return copies.task
 
     target = ClaimedVolume(session, session.namespace, claim)
+    # This applies `change` to the volume's `Copies` record, and stores the record.
     volume, task = await target.update_record(change)
     if session.options.wait:
         ended = await target.follow(volume, task)
@@ -124,8 +125,8 @@ def _age(copy: Copy) -> str:
 
 
 def _copy_row(copy: Copy) -> list[str]:
-    # The size and the checksum are computed while copying. A snapshot or replica lacks both if it was made by
-    # renaming the volume's folder, as a restore does with the data that it replaces.
+    # The size and the checksum are computed while files are copied. Some snapshots and replicas were never
+    # copied, and lack both: a restore, for example, just renames the volume's old folder into a snapshot.
     size = size_text(copy.size) if copy.checksum else "<unknown>"
     return [copy.name, copy.node, size, copy.checksum[:16] or "<none>", _age(copy)]
 
@@ -134,7 +135,8 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
-    # A failover is the switch to the replica when the volume's node is lost. This says what prevents one.
+    # If a volume's node is lost, the volume fails over to its replica. This annotation is set while that is
+    # not possible, and says why.
     if reason := volume.metadata.annotations.get(NO_FAILOVER):
         status += f", no failover: {reason}"
     if copies.chores:
@@ -161,7 +163,7 @@ async def _list(session: Session) -> int:
         rows = [_copy_row(copy) for copy in read_copies(volume).all()]
     else:
         columns = ["NAMESPACE", "CLAIM", "NODE", "CAPACITY", "CLASS", "REPLICA", "SNAPSHOTS", "STATUS"]
-        found = await session.client.list(PERSISTENT_VOLUME, "")
+        found = await session.client.list(PERSISTENT_VOLUME, namespace="")
         # Only the volumes that Orchestra has provisioned have a node.
         rows = sorted(_volume_row(volume) for volume in found.items if volumes.node_of(volume))
         empty_message = "No volumes found."
@@ -209,8 +211,8 @@ COMMANDS = (
             Command(
                 "volume move",
                 "Move a claim's data to another node. Its pods keep running during most of the copy, and are "
-                "deleted only to copy the last changes. Their other claims move too. The old node deletes "
-                "its data once the new node has it with the same checksum.",
+                "deleted only to copy the last changes. The other claims of these pods move too. The old "
+                "node deletes its data once the new node has it with the same checksum.",
                 "CLAIM --to=NODE",
                 (_FORCE, Flag("to", "The node that gets the data."), *_WAIT_FLAGS),
                 "orchestra volume move data-db-0 --to pi-attic",

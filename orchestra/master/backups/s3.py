@@ -1,4 +1,4 @@
-"""Stores backups in a folder of an S3-compatible bucket. `destinations.py` loads it for an s3:// location."""
+"""Stores backups in a folder of an S3-compatible bucket, if their location is an s3:// URL."""
 
 import base64
 import contextlib
@@ -21,7 +21,7 @@ from orchestra.master.backups.credentials import load_credentials
 from orchestra.master.backups.settings import BucketAddress
 
 _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
-# A part is held in memory. S3 takes at most 5 GB in one request, and 10,000 parts.
+# The size of one part of a multipart upload, which is read into memory. S3 allows at most 10,000 parts.
 PART_BYTES = 16 << 20
 _PARTS_MAX = 10_000
 # Limits on the listing of a folder: the number of pages, and the size of one response.
@@ -53,7 +53,7 @@ class Bucket:
         query = {"list-type": "2", "prefix": prefix, "delimiter": "/"}
         found: dict[str, int] = {}
         for _ in range(_PAGES_MAX):
-            async with self._request("list", "GET", "", params=query) as response:
+            async with self._request("list", "GET", name="", params=query) as response:
                 sizes, token = _parse_listing(await _read_body(response))
             found.update((key.removeprefix(prefix), size) for key, size in sizes.items())
             if not token:
@@ -124,7 +124,7 @@ class Bucket:
         path = f"{address.bucket}/{address.prefix}{name}" if name else address.bucket
         failed = f"cannot {verb} {address}/{name} at {address.endpoint}"
         if body is not None:
-            # A bucket with Object Lock refuses a body without Content-MD5. The signature covers the SHA-256.
+            # A bucket with Object Lock requires Content-MD5. The SHA-256 is for signing the request (SigV4).
             md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
             options["headers"] = {"Content-MD5": md5, "Content-Type": "application/octet-stream"}
             options.update(

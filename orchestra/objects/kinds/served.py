@@ -25,17 +25,17 @@ class CustomKind(Kind["ParsedObject"]):
 
     def __init__(self, served: "api.ServedKind") -> None:
         super().__init__(
-            0,  # Only built-in kinds have a number in the gRPC API.
-            served.kind,
-            served.plural,
-            served.api_version,
+            number=0,  # A kind's value in the protobuf enum `Kind`, which lists only built-in kinds.
+            kind=served.kind,
+            plural=served.plural,
+            api_version=served.api_version,
             namespaced=served.namespaced,
             short_names=tuple(served.short_names),
             categories=tuple(served.categories),
             scalable="scale" in served.subresources,
         )
         self.served = served
-        # The compiled schema for the command line's own validation. It is None until first needed.
+        # The command line caches the kind's parsed OpenAPI schema here, to validate objects in a dry run.
         self.schema: Any = None
         self.singular = served.singular or served.kind.lower()
 
@@ -57,13 +57,12 @@ class ParsedObject:
         self.content = content
 
 
-# A `Resource` is the server's description of a kind in one API version. Like a `Kind`, it has the attributes
-# that `served_named` reads.
+# `served_named` needs only the group, the version and the names of a kind, which both classes have.
 _KindOrResourceT = TypeVar("_KindOrResourceT", Kind, "Resource")
 
 
 def served_named(served: Iterable[_KindOrResourceT], word: str) -> _KindOrResourceT | None:
-    """Returns the kind that a user means by a short name, `widgets.example.com` or `Widget.v1.example.com`.
+    """Finds a kind by a name that a user has typed: `wd`, `widgets.example.com` or `Widget.v1.example.com`.
 
     As with kubectl, a prefix of the group is enough, and a short name counts only if no other name fits. Of
     equally good matches, the first one wins. Returns None if nothing matches.

@@ -17,8 +17,8 @@ class QuotaScope(NamedTuple):
     """One scope of a ResourceQuota: the kind that it applies to, and how an object is tested."""
 
     kind: Kind
-    # Returns whether an object is in the scope. If `has_names` is set, it instead returns the names of the
-    # object's classes (such as its PriorityClass), which a scopeSelector compares with its values.
+    # Returns whether an object is in the scope. The scopes PriorityClass and VolumeAttributesClass set
+    # `has_names`. They instead return class names, such as {"high-priority"}, for a scopeSelector to match.
     value: Callable[[Any], bool | set[str]]
     has_names: bool = False
 
@@ -77,4 +77,5 @@ def _meets(requirement: core.ScopedResourceSelectorRequirement, obj: ApiObject) 
     # The empty name stands for an object without a class.
     if requirement.values:
         return any((name in requirement.values) == is_wanted for name in value)
-    return any(value) == is_wanted
+    has_class = any(value)
+    return has_class == is_wanted

@@ -17,8 +17,9 @@ from orchestra.store.raft.state import RaftState
 def start_transfer(state: RaftState, to: int) -> None:
     """Starts a transfer to member `to`. Raises: NotLeader, NotCaughtUp.
 
-    If `to` is NO_NODE, it chooses the voter with the longest log. It avoids a "cold" voter, whose master is
-    still filling its informer caches and so cannot run the controllers at once, unless all are cold.
+    If `to` is NO_NODE, it chooses the voter with the longest log, preferring those that are not `cold`. A
+    member is cold while its master is still filling its informer caches. That matters because the leader's
+    master runs the Kubernetes controllers, which need those caches.
     """
     if not state.is_leader:
         raise NotLeader(state.leader)
@@ -47,7 +48,10 @@ def start_transfer(state: RaftState, to: int) -> None:
 
 
 def send_timeout_now(state: RaftState) -> None:
-    """Sends TimeoutNow if the transferee has the whole log. It is called again at each of its responses."""
+    """Sends TimeoutNow if the transferee has the whole log.
+
+    `RaftCore` calls this again whenever the transferee answers an append or a heartbeat.
+    """
     progress = state.followers.get(state.transferee)
     if progress is not None and progress.match == state.log.last_index:
         state.outbox.append(TimeoutNow(state.node, state.transferee, state.term))

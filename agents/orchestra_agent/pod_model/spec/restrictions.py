@@ -1,11 +1,11 @@
 """Chooses a container's AppArmor profile, and lists the security settings that this node cannot enforce.
 
-`pods/containers/runner.py` calls this for each start of a container, and records the ignored settings as
-Warning Events.
+In the node agent (Orchestra's kubelet), `pods/containers/runner.py` calls this for each start of a container,
+and records the ignored settings as Warning Events.
 
-The node's admission check (`admission.py`) rejects most pods that need unsupported features. Ephemeral
-containers are added after that check, so they are refused here. A pod that was started before an upgrade of
-the agent is not checked again: it keeps running, and only gets the warnings.
+Before it starts a pod, the agent checks in `admission.py` whether the pod needs an unsupported feature, and
+may reject it. Ephemeral containers are added later, so this module checks them itself. A pod that an older
+version of the agent has accepted keeps running after an upgrade, and only gets the warnings.
 
 In this module, `isolation` is NAMESPACES if containers get Linux namespaces; otherwise they are plain
 processes, for which nothing can be mounted. `unsupported` tells, for each security feature, why the node does
@@ -47,7 +47,7 @@ def with_apparmor_profile(
             raise SecurityFailure(
                 "this node's agent has no namespaces: it cannot provide readOnlyRootFilesystem"
             )
-    # Without `spec.security`, the container simply keeps the agent's own user and privileges.
+    # `spec.security` is None for a container that runs with the agent's own user and privileges.
     if unsupported.apparmor or spec.security is None:
         return spec
     name = _apparmor_profile(pod, container, is_image=spec.root.base == "image")
@@ -58,8 +58,8 @@ def _apparmor_profile(pod: core.Pod, container: core.Container, *, is_image: boo
     """Returns the name of the container's AppArmor profile, or "" for none.
 
     As under containerd, a container that runs an image gets the default profile unless its manifest chooses
-    another. A container whose root is the node's file system, such as one without an image, gets none by
-    default.
+    another. Orchestra can also run a program that is installed on the node, with the node's files as the
+    container's root. `is_image` is false for such a container, and by default it gets no profile.
     """
     profile = restrictions.apparmor_of(pod, container)
     if profile.type == "Localhost":
@@ -90,7 +90,8 @@ def ignored_ids(
 ) -> Iterator[str]:
     """Yields a warning for each ignored setting about users and groups.
 
-    `has_users` tells whether the pod's sandbox really has a user namespace.
+    `has_users` tells whether the pod really has a user namespace. A pod with `hostUsers: false` lacks one if
+    an older version of the agent has started it.
     """
     if restrictions.has_user_namespace(pod.spec) and not has_users:
         yield "hostUsers: it is ignored, because an earlier release has started the pod: replace it"
@@ -112,6 +113,7 @@ def _ignored_here(
         yield "runtimeClassName", "it is ignored: a static pod has the node's own runtime"
     if isolation == NAMESPACES:
         return
+    # "Default" asks for parts of /proc to be masked, which takes mounts.
     if container.securityContext.procMount == "Default":
         yield "securityContext.procMount", _NO_MOUNTS
     read_only_claims = {

@@ -1,9 +1,9 @@
 """Reads a container's log across its rotated files, and optionally follows it as it grows.
 
 It serves `kubectl logs`, `kubectl attach`, and termination messages. Each run (each start of a container) has
-its own log, and `path` is always the newest file of that log. A record is one line of a log file, in the CRI
-log format (see `records.py`). Only one chunk of records is in memory at a time, so a slow client slows down
-the reading.
+its own log. The parameter `path` names the file that is being written, which rotation renames and replaces. A
+record is one line of a log file, in the CRI log format (see `records.py`). Only one chunk of records is in
+memory at a time, so a slow client slows down the reading.
 
 A `Renderer` converts records to the text that the client gets. A `LogWatch` waits for changes in the log's
 directory.
@@ -67,14 +67,14 @@ class _Reader:
         self._files = open_files(path)
         # The beginning of a record whose end has not been read yet.
         self._partial = b""
-        # While waiting for more output: the newest file's first timestamp, in order to detect a truncation.
+        # The timestamp at the start of the newest file, saved when a following reader reaches the end. If it
+        # differs at the next read, the file was truncated and written again. It is None at other times.
         self._first_timestamp: bytes | None = None
         if not self._files:
             raise LogFailure("the log has been removed from the node")
-        # Without `follow`, reading stops at the log's current size, because a program may print faster than a
-        # client reads.
         self._follows = query.follow
-        # The size of the newest file, up to the end of its last complete record.
+        # The end of the newest file's last complete record. Without `follow`, reading stops there. Otherwise
+        # it would never end if the container prints faster than the client reads.
         self._size = end_of_records(self._files[-1])
         try:
             self._seek(query)
@@ -111,7 +111,7 @@ class _Reader:
         return LogPosition(os.fstat(fd).st_ino, max(0, os.lseek(fd, 0, os.SEEK_CUR) - len(self._partial)))
 
     def read(self) -> bytes | None:
-        """Returns the next complete records, which may be b"", or None if there is no more data now."""
+        """Reads a chunk, and returns the records that it completes (b"" if none). Returns None at the end."""
         while True:
             self._restart_if_truncated()
             chunk = os.read(self._files[0], self._read_size())
@@ -157,7 +157,7 @@ class _Reader:
 
 
 def end_of_log(path: Path) -> str:
-    """Returns a log's last 80 lines, cut to their last 2 KiB, as a termination message. "" without a log."""
+    """Returns a termination message: the last 80 lines, at most 2 KiB, or "" if the log cannot be read."""
     try:
         reader = _Reader(path, LogQuery(tail_lines=_MESSAGE_LINES_MAX))
     except LogFailure:
@@ -183,7 +183,9 @@ async def read_log(path: Path, query: LogQuery, has_ended: Callable[[], bool]) -
 async def read_log_with_positions(
     path: Path, query: LogQuery, has_ended: Callable[[], bool]
 ) -> AsyncGenerator[tuple[bytes, LogPosition], None]:
-    """Yields a run's log as text, each piece with the position after it. The first piece is empty.
+    """Yields a run's log as text, each piece with the position after it.
+
+    The first piece is b"", and only tells the caller the starting position.
 
     With `query.follow` it stops once `has_ended()` reports that the container has exited, and everything is
     read. Raises: LogFailure.
@@ -197,7 +199,8 @@ async def read_log_with_positions(
                 data = data[:bytes_left]
             if bytes_left >= 0:
                 bytes_left -= len(data)
-            if data or not records:
+            is_starting_position = not records
+            if data or is_starting_position:
                 yield data, position
             if bytes_left == 0:
                 return

@@ -1,8 +1,8 @@
 """The entry point of the spawner, the parent process of all containers on a node, like containerd's shim.
 
 It outlives the agent (Orchestra's kubelet), whose requests it serves on a socket. `runtime.launcher` builds
-the command line. At an upgrade, the running spawner replaces itself with this program by execve(2), and
-passes on its state (see `reexec`).
+the command line. To upgrade, a running spawner serializes its state, and then calls execve(2) on the new
+version of this program, which loads that state (see `reexec`).
 """
 
 # Older agents and spawners run `main` from this path, so its name and its arguments must not change.
@@ -31,14 +31,15 @@ def main(arguments: list[str]) -> int:
     #
     #     BUILD start LISTENER_FD NODE_TAG RUNTIME LINGER_SECONDS READY_FD DATA_DIRECTORY P1 P2 P3 HIDDEN...
     #     BUILD resume STATE_FD      take over from an older version
-    #     BUILD rehearse STATE_FD    only check, in a child before `resume`, that the state is readable
+    #     BUILD rehearse STATE_FD    a trial run before `resume`: only load the state, and exit
     #
     # LISTENER_FD is the socket to which the agent connects. NODE_TAG is a random number that distinguishes
     # this node's processes and cgroups from others on the machine. RUNTIME is `namespaces` to isolate
     # containers in Linux namespaces, `host` not to, or `auto` to do so if possible. LINGER_SECONDS is how
     # long containers keep running without an agent. READY_FD gets "+", or "!" and an error message. P1 to P3
     # are the directory that contains the package `orchestra`, and Python's `sys.prefix` and
-    # `sys.base_prefix`; they stay visible in containers. The HIDDEN directories are hidden from containers.
+    # `sys.base_prefix`. Orchestra's containers can run on the host's files instead of an image. Those
+    # containers can see P1 to P3, but not the HIDDEN directories.
     build, mode, *words = arguments
     # Files for a pod have to be readable by its containers' users.
     os.umask(0o022)
@@ -47,7 +48,7 @@ def main(arguments: list[str]) -> int:
         ready = int(ready_fd)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)
-        # Why containers get no namespaces; "" if they do.
+        # Why containers get no namespaces, or "" if they do. "asked for" means that the user has chosen so.
         why_no_namespaces = "asked for" if runtime == "host" else namespaces.why_unavailable()
         if why_no_namespaces and runtime == "namespaces":
             os.write(ready, f"!this user cannot make namespaces here ({why_no_namespaces})".encode())
@@ -56,7 +57,7 @@ def main(arguments: list[str]) -> int:
         if not why_no_namespaces:
             # The spawner enters a mount namespace of its own, so that its mounts do not appear on the host.
             namespaces.enter_own()
-            # This mounts a tmpfs and creates the directories from which containers' roots are later built.
+            # Prepares the overlayfs layer that hides such directories, and a tmpfs for the pods' layers.
             node_rootfs = NodeRootfs.make(directory, programs=paths[:3], hidden=paths[3:])
         # The forker starts the containers' processes, and owns their PID namespaces and cgroups.
         forker = Forker(int(node_tag), node_rootfs, directory).open()
@@ -72,8 +73,8 @@ def main(arguments: list[str]) -> int:
             return 0
         # An isolated spawner has its own mount namespace, and gives namespaces to its containers.
         if spawner.is_isolated:
-            # If a container could overwrite the Python binary (CVE-2019-5736), this mounts it read-only and
-            # executes the same command line again.
+            # A container could overwrite the Python binary through /proc/self/exe (CVE-2019-5736). If the
+            # binary is still writable, this mounts it read-only and restarts this program with execve(2).
             own_program.protect(has_own_mounts=True)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)

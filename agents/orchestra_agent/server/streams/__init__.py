@@ -1,5 +1,6 @@
 """Serves the streaming requests that a master relays to this node, such as logs, exec and port-forward.
 
-A master (a control-plane server) sends each request over the connection that the node agent keeps open to it.
-Start with `dispatcher.py`, which then opens a gRPC call to the master to carry that request's data.
+The node agent accepts no connections from masters (control-plane servers). So a master sends each request
+over the connection that the agent keeps open to it. The agent responds by opening a new gRPC stream to that
+master, which carries the data, such as the log lines. Start reading at `dispatcher.py`.
 """

@@ -1,9 +1,10 @@
 """Encodes changes of the objects that every node's agent gets, such as Services and EndpointSlices.
 
-The master that runs the controllers keeps these objects in a *table*, `shared_table.SharedTable`. The table
-periodically *seals* the changes so far into a *chunk*. A chunk is encoded once, and all agents are sent the
-same bytes. `Orders` in `agent_v1.proto` is the message in which an agent receives a batch of changes. An
-*update* is one encoded entry of its list `orders`.
+The agent is Orchestra's kubelet and kube-proxy. The master (control plane server) that runs the controllers
+keeps these objects in a *table*, `shared_table.SharedTable`. The table periodically *seals* the changes so
+far into a *chunk*. A chunk is encoded once, and all agents are sent the same bytes. An agent receives changes
+in the protobuf message `Orders`, whose list `orders` has one `Order` for each change. An *update* is an
+encoded `Orders` with a single change.
 
 An agent of Orchestra 0.4.0 or older gets the plain updates. A newer agent gets `Pack` messages, compressed
 with zlib. In a Pack, objects have only the fields that agents read, and a changed EndpointSlice is a binary
@@ -22,8 +23,8 @@ from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import discovery
 
-# A Pack ends with the object that brings it to this size, before compression. An agent unpacks a whole Pack
-# without yielding to its event loop.
+# A new Pack is begun once the current one has reached this size, before compression. The size is limited
+# because an agent unpacks a whole Pack without yielding to its event loop.
 PACK_BYTES: Final = 128 * 1024
 # The encoder may yield to the event loop after this many bytes of plain updates.
 _STEP_BYTES: Final = 8192
@@ -33,15 +34,15 @@ _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 class TablePosition(NamedTuple):
     """Identifies the state of all shared objects after one seal of the table."""
 
-    # How many times the table has been sealed. It is comparable only within one table.
+    # How many times the table has been sealed. Each master's table has its own count.
     number: int
     # The state includes every change up to this revision of the store, and possibly later changes.
     revision: int
     # The XOR of all objects' `SharedEntry.digest`. Two masters compute the same value for the same objects.
     digest: int
-    # The sequence number of the last EndpointSlice change, up to this seal, by which a pod stopped being a
-    # ready endpoint. `feeds/drains.py` assigns these numbers. It delays the stop of a deleted pod until every
-    # agent has acknowledged the change that removed that pod's endpoint.
+    # A counter, as of this seal, that rises whenever a pod stops being a ready endpoint of a Service. Agents
+    # acknowledge the positions that they have applied, so the master learns from it when no node routes
+    # connections to a deleted pod any more, and the pod may be stopped (see `feeds/drains.py`).
     drain_version: int
 
 
@@ -49,11 +50,12 @@ class TablePosition(NamedTuple):
 class SharedEntry:
     """One state of a shared object, or its removal."""
 
-    # An encoded entry of Orders.orders.
+    # The update, as defined at the top of this module.
     update: bytes
     # The change has happened at this revision of the store, or before it. A reconnecting agent gets only the
-    # entries that are newer than the last revision it has seen. Entries without a resourceVersion, such as
-    # the cluster's network settings, have a huge number here (`ALWAYS_NEW`), so that they are always resent.
+    # entries that are newer than the last revision it has seen. Some entries, such as the cluster's network
+    # settings, have no resourceVersion. They get the huge number `shared_table.ALWAYS_NEW`, and so are sent
+    # at every reconnection.
     revision: int
     is_removal: bool = False
     # The hash of `update`, which the table sets. It stays 0 for a removal, and if `revision` is ALWAYS_NEW.
@@ -64,7 +66,8 @@ class Chunk:
     """The changes that bring an agent to a position of the table.
 
     Each change is a pair: the object's previous state, and its new state. The previous state is None if the
-    object is new, or if the chunk is for agents that have just connected. The object is then sent whole.
+    object is new, or if the chunk is for newly connected agents, which may not have that state. The object is
+    then sent whole, and not as a patch.
     """
 
     def __init__(
@@ -143,7 +146,8 @@ def _reduce_and_encode(endpoint_slice: discovery.EndpointSlice) -> bytes:
     reduced = type(metadata)(namespace=metadata.namespace, name=metadata.name)
     if SERVICE_NAME_LABEL in metadata.labels:
         reduced.labels[SERVICE_NAME_LABEL] = metadata.labels[SERVICE_NAME_LABEL]
-    # This annotation marks the slices of a Service that can scale to zero.
+    # Orchestra can scale an idle workload to zero. This annotation tells agents to hold connections to its
+    # Service until a pod is ready again.
     if WAKES in metadata.annotations:
         reduced.annotations[WAKES] = metadata.annotations[WAKES]
     metadata.CopyFrom(reduced)
@@ -168,8 +172,8 @@ def _fields(encoded: bytes) -> Iterator[tuple[int, bytes]]:
 def _difference(before: bytes, after: bytes) -> tuple[list[int], bytes]:
     """Returns `SlicePatch.steps` and `SlicePatch.added` for the patch that turns `before` into `after`.
 
-    A step is three numbers: how many bytes to take from `added`, how far to move in `before`, and how many
-    bytes to copy from there. The rest of `added` follows the last step.
+    A step is three numbers: how many bytes to take from `added`, how many bytes of `before` to skip (negative
+    to go back), and how many bytes of `before` to copy then. The rest of `added` follows the last step.
     """
     offsets = {field: offset for offset, field in _fields(before)}
     steps: list[int] = []

@@ -1,9 +1,10 @@
 """Keeps the Endpoints object and the EndpointSlices of each Service in sync.
 
 This combines two controllers of Kubernetes. For a Service with a selector, it *fills* the Endpoints from the
-slices. For a Service without one, it *mirrors* the Endpoints into slices. The nodes route traffic by slices
-only, so this controller is separate from the EndpointSlice controller and never delays it. `is_managed` says
-whether that other controller has written a slice, and `needs_managed_slices` whether it serves a Service.
+slices. For a Service without one, it *mirrors* the Endpoints into slices.
+
+The slices of a Service with a selector are called *managed*. They are written by a separate controller, the
+EndpointSlice controller, so that slow writes of Endpoints do not delay them: nodes route by slices only.
 """
 
 from orchestra.aio.time_slicing import run_time_sliced
@@ -31,12 +32,12 @@ from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
 from orchestra.pb import core, discovery
 from orchestra.store.informer import latest
 
-# The cooldown is the pause before a key is reconciled again. Each change rewrites all addresses of an
-# Endpoints object, so its cooldown is this many times that of the Service's slices.
+# A cooldown is the pause before a Service is reconciled again. This controller pauses this many times as long
+# as the EndpointSlice controller, because each write of an Endpoints object contains all of its addresses.
 _COOLDOWN_FACTOR = 20
 _COOLDOWN_NS_MIN = 50_000_000
-# Writes of Endpoints have a cluster-wide rate limit, which is half that of slices. This is its burst size, in
-# seconds of the sustained rate.
+# This controller may write half as many Endpoints per second as the setting for slices allows. Its token
+# bucket holds the tokens of this many seconds.
 _BURST_SECONDS = 10
 
 
@@ -56,11 +57,11 @@ class MirroringReconciler:
         self._rate_limiter = TokenBucketLimiter(
             max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS
         )
-        # The Services whose write was postponed by the rate limiter. Their token is already reserved, so they
-        # take no second one when they are reconciled again.
+        # The Services that found the token bucket empty. Each has taken a token in advance, and is requeued
+        # for the time when that token becomes available. It then writes without taking another.
         self._prepaid: set[Key] = set()
-        # A second, stricter rate limit. It applies only during a burst of pod changes, as when hundreds of
-        # nodes are lost.
+        # A second, stricter rate limit. It applies only while `bursts.is_active()` reports that very many
+        # pods are changing, as when hundreds of nodes are lost. It puts postponed keys back into the queue.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
@@ -112,7 +113,6 @@ class MirroringReconciler:
             ):
                 await unless_gone(self._writes.delete(key, endpoints))
             return DONE
-        # The slices that the EndpointSlice controller has derived from the Service's selector.
         managed = list(filter(is_managed, slices))
         if not managed or not needs_managed_slices(service) or service.metadata.HasField("deletionTimestamp"):
             return DONE
@@ -120,15 +120,15 @@ class MirroringReconciler:
             if not self._burst_throttle.may_write(key):
                 # The throttle queues the key again.
                 return DONE
-            # `spend` returns how long to wait, in ns. Spending no tokens only asks whether the limit is
-            # exceeded.
-            if self._rate_limiter.spend(self._now_ns(), tokens=0):
+            # The bucket's balance may be negative. `spend` returns the nanoseconds until it is 0 again.
+            is_over_limit = self._rate_limiter.spend(self._now_ns(), tokens=0) > 0
+            if is_over_limit:
                 self._prepaid.add(key)
                 wait_ns = self._rate_limiter.spend(self._now_ns())
                 return ReconcileResult(requeue_after_ns=wait_ns, cooldown_ns=wait_ns)
         # The Endpoints are built in steps, between which other tasks of the event loop can run.
         wanted = await run_time_sliced(endpoints_mirroring.build_endpoints(service, managed, endpoints))
-        # `cooldown_ns_for` is 0 for a few endpoints, and 50 ms for a thousand.
+        # `cooldown_ns_for` is the EndpointSlice controller's cooldown: 50 ms for a thousand endpoints.
         cooldown_ns = _COOLDOWN_FACTOR * cooldown_ns_for(sum(len(each.endpoints) for each in managed))
         if wanted == endpoints:
             return ReconcileResult(cooldown_ns=cooldown_ns)

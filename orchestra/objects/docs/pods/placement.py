@@ -1,7 +1,7 @@
 """Field documentation for the rules that control which node a pod is scheduled to.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The outer key is the name of an API type, and
+the inner key is the name of a field. The inner key "" describes the type itself.
 """
 
 from collections.abc import Mapping

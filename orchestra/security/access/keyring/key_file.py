@@ -1,8 +1,9 @@
-"""Reads and writes a master's key file, which holds its private key and the cluster's secret keys.
+"""Reads and writes a master's key file, with its own private key and the keys that all masters share.
 
-A master is a control plane server. The cluster's keys sign certificates and ServiceAccount tokens, and
-encrypt Secrets. The file is a SHA-256 digest followed by a `MasterKeys` message, also in a backup. A data
-directory without a key file belongs to a cluster without access control. All functions do blocking I/O.
+A master is a control plane server. The shared keys sign certificates and ServiceAccount tokens, and encrypt
+Secrets. The file is a SHA-256 digest followed by a `MasterKeys` message. The key file that accompanies a
+backup has the same format. A master has no key file if its cluster runs without authentication and
+authorization. All functions do blocking I/O.
 """
 
 import hashlib

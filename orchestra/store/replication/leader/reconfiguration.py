@@ -1,9 +1,10 @@
 """Carries out membership changes and leadership transfers on the Raft leader, and waits until they are done.
 
-`LeaderService` calls it for each such request. A "plan" is a function of `membership.py` that checks a change
-and computes the new configuration (set of members). The "core" is the Raft algorithm, and the "driver" is the
-loop that runs it. The core calls a member a `node`. `active` holds the ids of the healthy members: the
-leader, and the followers that have responded recently and whose disks accept writes.
+`service.py`, which handles the requests to the leader, calls it. The `plan_*` functions check a change and
+compute the new configuration (set of members). They raise subclasses of MembershipRefused, such as
+UnhealthyCluster. The "core" is the Raft algorithm, and the "driver" is the loop that runs it. The core calls
+a member a `node`. The parameter `active` has the ids of the healthy members: the leader, and the followers
+that have responded recently and whose disks accept writes.
 
 Members are identified by integer ids. A `pb.Answer` is the leader's reply to a request, here with the
 resulting configuration. The core raises NotCaughtUp if the member that is to become a voter or the leader is
@@ -34,8 +35,8 @@ from orchestra.store.replication.membership import (
 from orchestra.store.replication.raft_loop.driver import RaftDriver
 from orchestra.store.replication.settings import MemberSettings
 
-# How often a change or a transfer is tried. The leader may not have heard from a new member yet, and an
-# overloaded successor may be slow to take over.
+# The most attempts at one change or transfer. The first may fail only because a new member has not responded
+# to the leader yet, or because an overloaded successor is slow to take over.
 _TRIES = 3
 
 # Takes the current configuration and the ids of the healthy members, including the leader.
@@ -58,7 +59,7 @@ class Reconfiguration:
         self._election_seconds = 2 * settings.election_ticks * settings.tick_ms / 1000
         self._lock = asyncio.Lock()
         self._loop = asyncio.get_running_loop()
-        # If any calls are waiting, which `_waiters` counts, `notify` completes this future and replaces it.
+        # `_wait` awaits this future, and `notify` completes and replaces it. `_waiters` counts those waits.
         self._changed: asyncio.Future[None] = self._loop.create_future()
         self._waiters = 0
 
@@ -88,6 +89,7 @@ class Reconfiguration:
 
     async def promote(self, member: int) -> pb.Answer:
         """Makes a learner a voter. Raises: MembershipRefused."""
+        # The core itself checks how far the learner's log is behind, so the plan only needs it to be healthy.
         return await self._change(
             lambda current, active: plan_promote(current, member, caught_up=member in active, active=active)
         )
@@ -159,7 +161,7 @@ class Reconfiguration:
         driver = self._driver
         while True:
             # `applied` has the index of the last applied entry, and the configuration as of that entry.
-            applied, _ = driver.applied_state()
+            applied, _state_machine = driver.applied_state()
             if (
                 applied.index >= index
                 and applied.configuration == core.configuration
@@ -194,6 +196,7 @@ def _propose_change(core: RaftCore, plan: MembershipPlanner) -> tuple[int, int]:
     active = frozenset((core.node, *(each.node for each in core.progress() if each.is_healthy)))
     change = plan(core.configuration, active)
     if not has_effect(core.configuration, change):
+        # The configuration is already as requested, but may not be applied yet: wait for the log's end.
         return core.term, core.last_index
     # The `context` has the members' names and addresses, which the core stores without reading them.
     return core.term, core.change_membership(change.voters, change.learners, change.context)

@@ -42,8 +42,9 @@ class SpawnedProcess(Serializable):
     #     ending     `wait_status` is set, because it is reaped; other processes of its container may remain
     #     ended      `ended` is set, because those are gone too and the log is complete (only for a container)
 
-    # To upgrade, the spawner serializes its objects for its new version (see `state.py`). For compatibility,
-    # this class is stored as STATE_NAME, and STATE_FIELDS maps each renamed attribute to its stored name.
+    # At an upgrade, the spawner serializes its objects, and its new version loads them (see `state.py`). The
+    # serialized names must never change: STATE_NAME is that of this class, and STATE_FIELDS has those of the
+    # attributes that have been renamed in the code.
     STATE_NAME = "Process"
     STATE_FIELDS: ClassVar = {
         "has_pid_namespace": "apart", "pause_pid": "pause", "client_fds": "given", "request_id": "request",
@@ -53,14 +54,14 @@ class SpawnedProcess(Serializable):
     def __init__(
         self, name: str, pod: str, pid: int, tag: int, status_fd: int, config: ProcessConfig
     ) -> None:
-        # POD/CONTAINER/RUN for a container, where RUN counts its starts. For a command, its container's id,
-        # "#" and the request's id.
+        # For a container, POD/CONTAINER/RUN, where RUN is a number that rises with each restart. For a
+        # command, its container's id, "#" and the request's id.
         self.id = name
         # The pod's uid.
         self.pod = pod
         self.pid = pid
-        # A number that all processes of the container inherit, including its commands. `process_tags` finds
-        # them by it, even without cgroups.
+        # A number that identifies the container. Its processes and commands inherit it in a resource limit
+        # (RLIMIT_LOCKS), from which the module `process_tags` reads it to find them without cgroups.
         self.tag = tag
         # Whether the container has a PID namespace of its own.
         self.has_pid_namespace = False
@@ -80,8 +81,8 @@ class SpawnedProcess(Serializable):
         self.failure: ErrorDetails | None = None
         # The id of the agent's request, for the reply.
         self.request_id = config["id"]
-        # These settings are kept for the commands that are later executed in the container. `security` has
-        # the user and the privileges. After an upgrade, it lacks the keys that the old version did not know.
+        # These settings are kept for the commands that are later executed in the container. `security` is a
+        # dict with the user and the privileges. It may lack keys if an older spawner has created this record.
         self.environment = config["env"]
         self.working_directory = config["cwd"] or "/"
         self.security = config["security"]
@@ -101,7 +102,8 @@ class SpawnedProcess(Serializable):
         self.output = bytearray()
         self.output_fd = -1
         self.interactive = False
-        # For an interactive command, the agent's ends of its streams, until they are sent.
+        # For an interactive command: the descriptors for its input and output that the reply will pass to the
+        # agent. The list is emptied then.
         self.client_fds: list[int] = []
         # When a command is killed, by the monotonic clock (0 for never), and whether that has happened.
         self.deadline = 0.0
@@ -114,10 +116,10 @@ class SpawnedProcess(Serializable):
         # Whether the agent has sent the stop signal, and that signal's number.
         self.signalled = False
         self.stop_signal = 0
-        # For PID 1: whether a handler has received the stop signal.
+        # If `is_pid_1`: whether the stop signal was delivered to a signal handler of the process.
         self.has_handled_stop = False
-        # For PID 1: whether the spawner has killed it because the kernel dropped the stop signal. The
-        # kernel does that if a PID 1 has no handler for the signal.
+        # If `is_pid_1`: whether the spawner has killed the process because the kernel discarded the stop
+        # signal. The kernel does that if a PID 1 has no handler for the signal.
         self.killed_for_stop = False
         # Whether the spawner has killed the whole container, for any reason.
         self.killed = False
@@ -126,7 +128,7 @@ class SpawnedProcess(Serializable):
     @classmethod
     def empty(cls) -> Self:
         """Returns a record with default values, into which serialized state is loaded at an upgrade."""
-        return cls("", "", 0, 0, -1, {**defaults.blank_config(), "id": 0})
+        return cls(name="", pod="", pid=0, tag=0, status_fd=-1, config={**defaults.blank_config(), "id": 0})
 
     @property
     def group(self) -> str:
@@ -197,6 +199,7 @@ class SpawnedProcess(Serializable):
         """Takes over the container's stdin (or -1), and its stdout and stderr or its terminal."""
         assert self.log is not None
         self.stdin_fd = stdin_fd
+        # With a stdin, unfinished lines are logged at once, because they may be prompts.
         self.captures = [
             Capture(fd, name, self.log, partial_lines=stdin_fd >= 0)
             for fd, name in zip(outputs, (b"stdout", b"stderr"), strict=False)
@@ -247,10 +250,14 @@ class SpawnedProcess(Serializable):
         process_tags.signal_session(self.pid, self.tag, signal.SIGKILL)
 
     def has_children_to_end(self) -> bool:
-        """Whether a reaped command still has processes to wait for. After a timeout, it also kills them."""
-        # `signal_session` signals the command's process session, and returns whether it had any processes.
+        """Whether a command that timed out or got SIGHUP has left processes behind after its own exit.
+
+        After a timeout, it also kills them.
+        """
+        # `signal_session` signals all processes in the command's session (see setsid(2)), and returns whether
+        # there were any. Signal 0 only tests that.
         if self.timed_out:
             return process_tags.signal_session(self.pid, self.tag, signal.SIGKILL)
         if self.interactive and self.deadline:
-            return process_tags.signal_session(self.pid, self.tag, 0)
+            return process_tags.signal_session(self.pid, self.tag, signal_number=0)
         return False

@@ -1,8 +1,8 @@
 """Creates the UTS, IPC and network namespaces of pods, and the namespaces of the spawner itself.
 
-The spawner is the parent of every container. It keeps a pod's namespaces alive by open file descriptors,
-which are passed around as pairs of (descriptor, CLONE_NEW* flag). An OpenRequest is the node agent's request
-to create a pod's sandbox.
+The spawner is the process that starts the node's containers and is their parent. It keeps a pod's namespaces
+alive by open file descriptors, which are passed around as pairs of (descriptor, CLONE_NEW* flag). An
+OpenRequest is the node agent's request to create a pod's sandbox.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from collections.abc import Sequence
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 
+# This replaces `typing.TYPE_CHECKING`. Importing `typing`, or the two modules below, would slow down the
+# spawner's start.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    # Importing these would slow the spawner's start. It loads this module, and then restarts with exec (see
-    # `own_program.py`), which discards all imported modules.
     from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
     from orchestra_agent.runtime.spawner.protocol import OpenRequest
 
@@ -31,10 +31,12 @@ _ALL_KINDS = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("
 def enter_own() -> None:
     """Moves the spawner into a new mount namespace, so that its mounts do not appear on the host.
 
-    An ordinary user first needs a new user namespace for that, and then a new PID namespace too. To start a
-    container, the spawner switches to the container's PID namespace with setns(2), forks, and switches back.
-    From inside a user namespace, the kernel would refuse the switch back to the host's PID namespace. Only a
-    child can be in the new PID namespace, so this process then exits, and its child continues as the spawner.
+    Without root, that requires a new user namespace, which in turn requires a new PID namespace. The reason
+    is that the spawner enters each container's PID namespace with setns(2) to fork, and must then return to
+    its own. From inside a user namespace, the kernel does not let it return to the host's PID namespace.
+
+    Only a child can be in the new PID namespace, so in that case this process forks and exits, and the child
+    continues as the spawner.
 
     Raises: OSError.
     """
@@ -47,7 +49,7 @@ def enter_own() -> None:
         return
     user = os.geteuid()
     group = os.getegid()
-    # An agent that uses subordinate ids (/etc/subuid) is root in a user namespace already.
+    # With uid 0 here, the process is already root in a user namespace, and needs no further one.
     user_namespace = syscalls.CLONE_NEWUSER if user else 0
     syscalls.unshare(user_namespace | syscalls.CLONE_NEWNS | syscalls.CLONE_NEWPID)
     if user:
@@ -97,7 +99,7 @@ def why_unavailable() -> str:
 
 
 class SpareNamespaces:
-    """Namespaces that are created in advance for the next pod with its own network, to save a millisecond."""
+    """Namespaces that are created in advance, so that the next pod with its own network starts sooner."""
 
     def __init__(self) -> None:
         # Whether `take` was ever called. Until then, no namespaces are created in advance.
@@ -107,7 +109,7 @@ class SpareNamespaces:
     def make(self) -> None:
         """Creates the namespaces, if they are missing and an earlier pod has needed some. Raises: OSError."""
         if self._is_wanted and not self._made:
-            self._made = _make_in_process(_ALL_KINDS, None, [])
+            self._made = _make_in_process(_ALL_KINDS, request=None, spare=[])
 
     def take(self) -> list[tuple[int, int]]:
         """Returns the namespaces, or an empty list if there are none. The caller closes them."""

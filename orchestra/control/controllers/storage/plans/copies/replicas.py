@@ -1,24 +1,28 @@
 """Plans the periodic copying of a replicated volume to its *replica* on a second node.
 
-`planner` calls these pure functions. When the volume's pods stop gracefully, a *final copy* is made at once,
-so that a planned stop loses no data. The *replica state*, which an annotation of the volume shows, is one of:
+Orchestra provisions a PersistentVolume as a folder on one node. If its StorageClass asks for it, the folder
+is copied to another node at intervals, so that the pods can fail over to that node. `planner.py` calls these
+pure functions. When the volume's pods stop gracefully, a *final copy* is made at once, so that a planned stop
+loses no data. The *replica state*, which an annotation of the volume shows, is one of:
 
 - `AGEING`: pods are running, so a crash would lose their writes since the last replication.
 - `OWED`: the pods or their node have stopped gracefully, and the final copy is still missing.
 - `WHOLE`: no pod has run since the last replication began.
 
-The volume's *record* (`Copies`) is JSON in another annotation. Its `replica` is the newest complete copy, and
-`replica_node` is the node that gets the next one. Its `chores` are files that nodes have yet to clean up, and
-its `task` is a running operation such as a move, snapshot or restore. The volume's *group* consists of all
-volumes that share pods with it. A node is *leaving* if its agent has announced that it is stopping. A node is
+The volume's *record*, the class `Copies`, is stored as JSON in another annotation. Its `replica` describes
+the newest complete copy, and `replica_node` is the node that gets the next one. Its `chores` are pending
+cleanups of folders on nodes, and its `task` is a running move, snapshot or restore.
+
+The volume's *group* consists of all volumes that share pods with it. A node is *lost* while its node agent
+is not connected to the control plane, and *leaving* if the agent has announced that it is stopping. A node is
 *ruled out* if the group's pods cannot run there because of a selector, a taint, or the node affinity of
 another volume that they use. The annotation PROVIDED is set once the volume has been created on its node.
 
 `observed` is everything that is known about one volume. Its `node` is the node with the volume's data, and
 its `parameters` are those of the StorageClass. `replication_begun_ns` and `replicated_ns` are when the last
-successful replication began and ended, and `pod_ended_ns` is when a pod of the volume last ended or its data
-was replaced. These three times are kept only in memory, so they are None when another master (control plane
-server) has just taken over the controllers.
+successful replication began and ended. `pod_ended_ns` is when a pod of the volume last ended, or a task last
+replaced the volume's data. These three times are kept only in memory. When another master (control plane
+server) takes over the controllers, each is None until its event happens again.
 
 A step writes the record (`Write`), has agents run commands (`RunJob`), or waits for a change or until a given
 time (`Wait`).
@@ -47,10 +51,11 @@ from orchestra.objects.volumes.failover_readiness import AGEING, OWED, REPLICA_S
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
-# The job name under which the failures of replications are counted.
+# The key in `observed.failures` under which failed replications are counted.
 JOB: Final = "replica"
 _ZONE: Final = "topology.kubernetes.io/zone"
-# The shortest time between two final copies, if pods keep ending while other pods still use the volume.
+# Each pod that ends triggers a final copy. While other pods still use the volume, it waits until this long
+# after the previous copy.
 _LAST_COPY_INTERVAL_NS: Final = 3 * NS_PER_SECOND
 
 
@@ -61,8 +66,8 @@ def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
 def _is_stopping(observed: VolumeObserved) -> bool:
     """Whether the volume's pods, or the node that they run on, are being stopped gracefully."""
     users = _pods_on_node(observed)
-    # The second condition means that the whole control plane was shut down gracefully, and that the node has
-    # not connected since it restarted. The node was then probably shut down with it, and has not crashed.
+    # `is_absent_after_planned_stop`: all masters were shut down gracefully, and the node has not connected
+    # since they started again. It was then probably shut down with them, and has not crashed.
     if observed.is_leaving(observed.node) or observed.is_absent_after_planned_stop:
         return bool(users)
     return observed.is_connected(observed.node) and any(map(is_deleting, users))
@@ -105,7 +110,7 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
     # REPLICATED_PARAMETERS are two durations: the interval between replications (COPY_SECONDS), and how long
-    # a node must be lost before a failover.
+    # a node must be lost before a failover. `seconds_of` returns 0 for an invalid value.
     for name in record.REPLICATED_PARAMETERS:
         if name in observed.parameters and not record.seconds_of(observed.parameters[name]):
             return _report_problem(copies, f'{name} of its class must be a number above 0, such as "60"')
@@ -129,8 +134,9 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         return Wait(observed.now_ns + NS_PER_SECOND)
     # A node keeps a volume's live data in DATA_FOLDER, and a complete copy in COPY_FOLDER.
     commands = observed.copy_commands(observed.node, DATA_FOLDER, node, COPY_FOLDER)
+    job = RunJob(job=JOB, commands=[commands], on_success=partial(_record_replica, observed, copies))
     # The step is a Wait instead while one of the nodes is disconnected, or during a back-off after a failure.
-    return observed.run_or_wait(RunJob(JOB, [commands], partial(_record_replica, observed, copies)))
+    return observed.run_or_wait(job)
 
 
 def _report_problem(copies: Copies, problem: str) -> CopyStep:
@@ -156,7 +162,7 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         return _switch_node(copies, chosen)
     lost_ns = observed.lost_since_ns(node) if node else None
     if lost_ns is not None:
-        # Normally, keep the disconnected node until it counts as dead, which takes as long as for a failover.
+        # Normally, wait for the lost node until it counts as dead, by default two minutes after the loss.
         until_ns = observed.dead_at_ns(lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
             # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
@@ -197,7 +203,7 @@ def _best_node(observed: VolumeObserved, first: VolumeObserved, full: set[str]) 
         spread = zlib.crc32(f"{name}/{first.volume.metadata.name}".encode())
         return (
             name in full,
-            # Whether the scheduler would reject the group's pods on this node.
+            # Whether the scheduler would reject the group's pods here now, for example for lack of memory.
             bool(observed.why_unschedulable(node)),
             is_new,
             zones[name] == zones.get(observed.node),
@@ -234,6 +240,13 @@ def _record_replica(observed: VolumeObserved, copies: Copies, result: CopyResult
     if old and old.node != node:
         copies.chores.append(Cleanup(old.node, "an outdated replica", [COPY_FOLDER]))
     if old is None or (old.node, old.checksum) != (node, result.checksum):
-        copies.replica = Copy(REPLICA, node, COPY_FOLDER, observed.wall_seconds, result.size, result.checksum)
+        copies.replica = Copy(
+            name=REPLICA,
+            node=node,
+            folder=COPY_FOLDER,
+            time=observed.wall_seconds,
+            size=result.size,
+            checksum=result.checksum,
+        )
     copies.problem = ""
     return Write(copies, events)
