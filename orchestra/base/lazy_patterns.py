@@ -4,7 +4,7 @@ Compiling a pattern takes 0.1 to 0.5 ms, and a process uses only a few of the pa
 that Orchestra's servers or commands import at every start therefore use `lazy_pattern` in place of
 `re.compile`.
 
-Call the methods of the result. The functions of `re`, such as `re.sub(pattern, ...)`, do not accept it.
+Write `pattern.sub(...)`, not `re.sub(pattern, ...)`: the functions of `re` do not accept a lazy pattern.
 """
 
 import re

@@ -1,6 +1,6 @@
 """A token bucket that computes delays, for rate limits such as that of EndpointSlice writes.
 
-It never refuses an operation and never sleeps: the caller counts its operations, and learns how long to wait.
+It never refuses an operation and never sleeps: the caller calls `spend`, which returns how long to wait.
 """
 
 from orchestra.base.units import NS_PER_SECOND
@@ -10,7 +10,7 @@ class TokenBucketLimiter:
     """A token bucket whose balance may become negative (a debt). Times are monotonic nanoseconds.
 
     It gains `per_second` tokens each second, and holds at most `per_second * burst_seconds`. `debt_limit_ns`
-    is the longest delay that `spend` returns, for a caller that prefers exceeding the rate to waiting longer.
+    is the longest delay that `spend` returns. Any debt beyond that is forgiven, so the rate may be exceeded.
     """
 
     def __init__(self, per_second: int, burst_seconds: int, debt_limit_ns: int | None = None) -> None:

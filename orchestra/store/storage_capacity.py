@@ -1,11 +1,15 @@
 """Tracks the disk space on each node, so that the scheduler places pods where their new volumes fit.
 
-A "claim" is a PersistentVolumeClaim, and the "agent" is a node's kubelet. Orchestra's built-in provisioner
-creates each volume in a "folder" on the pod's node: VOLUMES_FOLDER, a path relative to the agent's data
-directory, or an absolute path that the StorageClass names. Each folder is treated as a disk of its own. A
-class has one of three space rules: "measured" (a claim must fit into the free space), "reserved" (the
-declared sizes of the volumes, their `spec.capacity`, must also fit on the disk), or "unchecked". For CSI
-drivers, the tracker uses their CSIStorageCapacity objects instead.
+A "claim" is a PersistentVolumeClaim, and the "agent" is a node's kubelet. Unlike Kubernetes, Orchestra has a
+built-in provisioner. It creates each volume as a subdirectory of a "folder" on the pod's node. The folder is
+VOLUMES_FOLDER inside the agent's data directory, or an absolute path that the StorageClass names. Each folder
+is treated as a disk of its own. A StorageClass of this provisioner has one of three space rules:
+
+- "measured": a new claim must fit into the disk's free space;
+- "reserved": in addition, the sum of the volumes' declared sizes (`spec.capacity`) must fit on the disk;
+- "unchecked": any claim fits.
+
+For CSI drivers, the tracker uses their CSIStorageCapacity objects instead.
 
 The tracker keeps totals for each disk, so that checking a node does not iterate over volumes. The agents
 measure and report the free space. Those measurements stay in memory, because they change all the time.
@@ -29,10 +33,10 @@ class DiskDemand(NamedTuple):
 
     node: str
     folder: str
-    # Whether one of the claims has a "reserved" class. Existing volumes of "reserved" classes always count
-    # against the disk with their declared sizes. If this is true, those of "measured" classes do too.
+    # Whether one of the claims has a "reserved" class. If so, the declared sizes of all existing "reserved"
+    # and "measured" volumes are subtracted from the disk's size; otherwise only those of "reserved" volumes.
     reserves: bool
-    # The node's allocatable ephemeral-storage in bytes, which is the size of the disk of VOLUMES_FOLDER.
+    # The node's allocatable ephemeral-storage in bytes. It is used as the disk's size for VOLUMES_FOLDER.
     allocatable: int
     requested_bytes: int
 
@@ -89,8 +93,8 @@ class CapacityTracker:
         self._assumed_bytes: dict[str, Counter[str]] = {}
         # Node -> the free bytes on the disk with the agent's data directory.
         self.free_bytes: dict[str, int] = {}
-        # Node -> folder -> (size, free space) in bytes. A folder that is missing on the node has the size 0.
-        # A node is absent if its agent does not measure folders.
+        # Node -> folder -> (size, free space) of the folder's disk in bytes, or (0, 0) if the node lacks that
+        # directory. A node is absent if its agent does not measure folders.
         self._folders: dict[str, Mapping[str, tuple[int, int]]] = {}
         # Folder -> the number of nodes on which it exists.
         self._nodes_with_folder: Counter[str] = Counter()
@@ -98,9 +102,9 @@ class CapacityTracker:
         self._unmet_demands: dict[str, dict[tuple[str, bool], DiskDemand]] = {}
         # The names of the CSIDrivers that have `storageCapacity: true`.
         self._drivers_with_capacity: set[str] = set()
-        # Class name -> label key -> label value -> uid -> CSIStorageCapacity. The label is one of the
-        # object's `nodeTopology.matchLabels`, so that a lookup skips the objects of other nodes. If the
-        # object has no `matchLabels`, the label key and the label value are both "".
+        # Class name -> label key -> label value -> uid -> CSIStorageCapacity. Each object is indexed by the
+        # alphabetically first of its `nodeTopology.matchLabels`, so that a lookup by a node's labels skips
+        # the objects of other nodes. Without `matchLabels`, the label key and value are both "".
         self._csi_capacities: dict[str, dict[str, dict[str, dict[str, _CsiCapacity]]]] = {}
         for obj in objects:
             self.object_changed(None, obj)
@@ -134,11 +138,11 @@ class CapacityTracker:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
                 _add(self._claims_with_volumes, volume.spec.claimRef.uid, sign)
-                # The parent of the volume's own directory.
-                folder = volumes.home_of(volume).rpartition("/")[0]
+                volume_directory = volumes.home_of(volume)
+                folder = volume_directory.rpartition("/")[0]
                 size = volume.spec.capacity
-                # The node with the volume's data, and the nodes with copies of it.
-                for node in volumes.holders(volume):
+                nodes_with_data = volumes.holders(volume)
+                for node in nodes_with_data:
                     by_class = self._volume_bytes.setdefault((node, folder), Counter())
                     _add(by_class, volumes.storage_class_name_of(volume), sign * volumes.storage_bytes(size))
                     if not by_class:
@@ -154,7 +158,8 @@ class CapacityTracker:
     ) -> None:
         node = None if new is None else new.metadata.annotations.get(volumes.SELECTED_NODE)
         if new is not None and node:
-            # A bound claim stays assumed until the tracker has seen its volume.
+            # If the claim is bound already, change nothing: `_volume_changed` stops counting the claim when
+            # it starts to count its volume.
             if not new.spec.volumeName:
                 self.assume_claim(new, node)
         elif old is not None and (new is None or volumes.SELECTED_NODE in old.metadata.annotations):
@@ -247,8 +252,8 @@ class CapacityTracker:
             return demand.allocatable, self.free_bytes.get(demand.node, UNLIMITED)
         folders = self._folders.get(demand.node)
         if folders is None or (demand.folder in folders and demand.folder not in self._nodes_with_folder):
-            # The node's agent measures no folders, or the folder exists on no node. In the latter case the
-            # pod is scheduled anyway, and the user gets the agent's error that the folder is missing.
+            # The node's agent measures no folders, or the folder exists on no node. In the latter case, let
+            # the pod be scheduled, so that it fails with an error that names the missing folder.
             return UNLIMITED, UNLIMITED
         # The folder of a new class has no space until its first measurement arrives.
         return folders.get(demand.folder, (0, 0))

@@ -1,7 +1,7 @@
 """The node's side of coordinated reboots: reports the need for a reboot, and reboots on request.
 
-The node reports through the Node conditions CanReboot and RebootRequired. A controller on the master decides
-when a node reboots.
+Kubernetes has no such feature. The node agent (Orchestra's kubelet) reports through the Node conditions
+CanReboot and RebootRequired. A controller on the master (the control plane server) decides when it reboots.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ _COMMAND_TIMEOUT_SECONDS: Final = 600.0
 def default_command() -> tuple[str, ...]:
     """Returns the command that reboots the machine, or () unless the agent runs as its own systemd unit.
 
-    It checks the parent process and the cgroup, because systemd's environment variables could be inherited.
+    The agent counts as that unit if its parent is PID 1 and it is in the unit's cgroup.
     """
     groups = Path("/proc/self/cgroup")
     lines = groups.read_text(errors="replace").split("\n") if os.getppid() == 1 and groups.exists() else []
@@ -40,7 +40,8 @@ def default_command() -> tuple[str, ...]:
 class Rebooter:
     """Runs the reboot command on the master's request, and provides the Node's conditions about rebooting.
 
-    `command` is empty if this agent may not reboot. `changed` is called when `conditions` has changed.
+    `command` is empty if this agent may not reboot. `boot_id` is the kernel's id of the current boot.
+    `changed` is called when the result of `conditions` has changed.
     """
 
     def __init__(

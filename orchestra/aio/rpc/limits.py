@@ -23,8 +23,7 @@ METADATA_BYTES_MAX: Final = 256 * 1024
 # Concurrent streams on one connection, and calls on all connections of a server.
 STREAMS_PER_CONNECTION_MAX: Final = 4096
 CALLS_MAX: Final = 16_384
-# The connections of a server. Each node's agent needs one. If an agent dies, a helper process on its node
-# opens another one, to tell the master that the node's pods still run.
+# The most connections that a server accepts. Each node's agent needs one.
 CONNECTIONS_MAX: Final = 16_384
 
 # The client's default deadline of a unary call.
@@ -77,12 +76,11 @@ class Keepalive(NamedTuple):
 
 # For both sides of a session. It detects within 3 s a machine that has died or was cut off.
 SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# For the agent's side. `connect_ms` is only an upper bound: the agent also limits each attempt to connect
-# with a timeout that it computes itself.
+# For the agent's side. `connect_ms` is long because the agent applies its own, variable connect timeout.
 AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=60_000)
 # For sessions in the largest clusters, and for connections that relay them. It detects a dead peer in 10 s.
 LARGE_CLUSTER_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
-# Between masters. Raft's own timeouts decide what a silent peer means.
+# For connections between masters.
 PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
 # For users' clients that know only one master. They ping only while a call, such as a watch or a log stream,
 # is open. The timeout is long, because there is nothing to fail over to, and a busy machine may answer late.
@@ -90,14 +88,14 @@ CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without
 # For the server's side of an HTTP/2 connection that is not gRPC. It carries no agent's session, so a dead
 # peer need not be detected quickly, and curl can take long to answer a ping.
 WEB_KEEPALIVE: Final = Keepalive(30_000, 60_000, without_calls=True, allows_pauses=True)
-# For the server's side of a user's gRPC connection. The client program may be busy or suspended for any time,
-# and its network may be down for 20 s. A machine that has died is detected within 40 s.
+# For the server's side of a user's gRPC connection. It survives a client process that is busy or suspended,
+# and a network outage of 20 s. A machine that has died is detected within 40 s.
 USER_KEEPALIVE: Final = Keepalive(5000, 35_000, without_calls=True, allows_pauses=True)
 # For users' clients that know several masters. A call must have enough time left for a retry at another
 # master.
 FAILOVER_KEEPALIVE: Final = Keepalive(interval_ms=2000, timeout_ms=1500, without_calls=False)
 
-# An ALPN protocol name that agents and masters offer in addition to h2. It is only a hint, and no server
-# selects it. A master that runs as several processes looks for it in the TLS ClientHello, and passes such a
-# connection directly to the process that runs the controllers and the sessions.
+# An ALPN protocol name that agents and masters offer in addition to h2, to tell their connections from those
+# of users. No server selects it. A master may consist of several processes that share one port. It then looks
+# for this name in the TLS ClientHello, and passes such connections to the process that runs the controllers.
 MACHINE_PROTOCOL: Final = "orchestra-machine"

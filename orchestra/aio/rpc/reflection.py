@@ -58,7 +58,7 @@ class ReflectionService:
     def __init__(self, names: Sequence[str]) -> None:
         self._names = sorted(names)
 
-    # The decorator makes the server pass the requests as bytes, without decoding them.
+    # The decorator makes the server pass the requests as bytes. One message class then decodes both versions.
     @with_encoded_requests
     async def ServerReflectionInfo(
         self, requests: AsyncIterator[bytes], context: Context

@@ -6,11 +6,11 @@ has its own message type, such as `autoscaling/v1`; objects are converted to it 
 CustomResourceDefinitions) are converted between versions by the store.
 
 A `RestCall` is one HTTP request. Its `resource` is the kind in the API version that the URL names, and
-`resource.stored` describes that kind as the store has it. The `message` of either is its protobuf class. A
-`ResponseFormat` is the result of content negotiation: `as_kind` and `as_version` are the kind, such as Table,
-and the apiVersion to which the client wants the response converted, or "". A `BodyType` is the apiVersion,
-kind and protobuf class of an object in a body. `typed_json` writes an object as JSON, including the
-apiVersion and kind of its BodyType.
+`resource.stored` is that kind in the version that the store uses. Both have an attribute `message`, their
+protobuf class. A `ResponseFormat` is the result of content negotiation: `as_kind` and `as_version` are the
+kind, such as Table, and the apiVersion to which the client wants the response converted, or "". A `BodyType`
+is the apiVersion, kind and protobuf class of an object in a body. `typed_json` writes an object as JSON,
+including the apiVersion and kind of its BodyType.
 """
 
 import json
@@ -60,8 +60,9 @@ def simple_table(
     rows: Iterable[tuple[Message, Sequence[object]]],
 ) -> HttpResponse:
     """Returns a Table for a kind that is not stored, such as Scale. Each row is an object and its cells."""
+    body_type = call.route.type
     table_rows = [
-        {"cells": row, "object": json.loads(formats.typed_json(call.route.type, obj.SerializeToString()))}
+        {"cells": row, "object": json.loads(formats.typed_json(body_type, obj.SerializeToString()))}
         for obj, row in rows
     ]
     # The cells of the first row determine the types of the columns.
@@ -106,6 +107,7 @@ class ObjectRenderer:
         if self.included == "Metadata":
             self.type = formats.metadata_type(response_format.as_version)
         else:
+            # A CustomResourceDefinition names the kind of its lists, in `spec.names.listKind`.
             list_kind = "" if resource.stored.is_built_in else resource.list_kind
             self.type = BodyType(
                 resource.api_version, resource.kind, resource.message, custom_list_kind=list_kind
@@ -145,11 +147,13 @@ class ObjectRenderer:
 
     async def object_response(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
-        # A large or complex object is converted in a thread. All "encoding" jobs run one at a time.
+        # `estimate_work_bytes` is like `len`, but counts extra for many small fields, which are slow to
+        # convert. Jobs with the same `queue_name` run one at a time.
         if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
             self.response_format.media_type != formats.PROTOBUF or self._resource.is_view
         ):
-            return await compute_in_thread(partial(self._render_response, encoded, status), "encoding")
+            render = partial(self._render_response, encoded, status)
+            return await compute_in_thread(render, queue_name="encoding")
         return self._render_response(encoded, status)
 
     def _render_response(self, encoded: bytes, status: int) -> HttpResponse:
@@ -168,7 +172,7 @@ class ObjectRenderer:
 
     async def write_response(self, obj: ApiObject, status: int = 200) -> HttpResponse:
         """Returns the response with an object that a write has returned."""
-        # The store keeps managedFields in a packed form, which is expanded here into Kubernetes' form.
+        # The store keeps managedFields in a compact encoding of its own. Clients need the standard FieldsV1.
         return await self.object_response(with_expanded_fields(obj).SerializeToString(), status)
 
     async def send_list(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> HttpResponse | None:

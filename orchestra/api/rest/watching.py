@@ -3,8 +3,10 @@
 `routes.py` registers it for every stored kind. The store delivers events in batches. A batch without events
 only reports the revision that the watch has reached, which may be sent as a bookmark. A revision is a
 resourceVersion as a number. All watchers of a change share one `ObjectEvent`, whose dictionary `forms` caches
-the encoded event, so that it is encoded once for each format. `call.resource` is the resource and API version
-in the URL. `call.resource.stored` is the `Kind` under which its objects are stored, whatever the version.
+the encoded event, so that it is encoded once for each format.
+
+`call.target.namespace` is the namespace in the URL, and `call.resource` is the resource and API version
+there. `call.resource.stored` describes the same kind in the version that the store uses.
 """
 
 import asyncio
@@ -32,7 +34,7 @@ from orchestra.store.objects import ObjectBatch, ObjectEvent, ObjectWatch
 
 # How often a watch asks the store for a bookmark.
 BOOKMARK_SECONDS: Final = 60.0
-# The store sends empty batches more often during many writes. At most one in this time becomes a bookmark.
+# The shortest time between two periodic bookmarks. A busy store sends batches without events more often.
 _BOOKMARK_INTERVAL_SECONDS_MIN: Final = 4.0
 # A larger `timeoutSeconds` is reduced to this, which is ten years.
 _TIMEOUT_SECONDS_MAX: Final = 10 * 365 * 86_400
@@ -68,8 +70,9 @@ class WatchHandler:
         revision = parse_resource_version(query.text("resourceVersion"))
         if not initial:
             try:
-                # This raises Expired if the revision is older than the namespace and the caller's permission
-                # is only for that namespace. The watch could reveal a deleted namespace of the same name.
+                # A user whose permission covers only one namespace must not see the objects of an earlier,
+                # deleted namespace with the same name. For such a user, this raises Expired if the revision
+                # is from before the current namespace was created.
                 await self._watches.check_start(call.resource.stored, call.target.namespace, revision)
             except Expired as error:
                 # As in Kubernetes, this is an ERROR event. After an HTTP error, clients would retry with the
@@ -82,7 +85,7 @@ class WatchHandler:
             call.target.namespace,
             revision=revision,
             initial=initial,
-            # The API version to which the store has to convert custom objects, if any.
+            # `form` is the API version to which the store has to convert custom objects, or None.
             form=renderer.conversion_target,
             **selector_arguments(call),
         ) as watch:
@@ -120,9 +123,9 @@ class _EventSender:
         self._renderer = renderer
         self._kind = call.resource.stored
         self._format = renderer.response_format._replace(pretty=False)
-        # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash. `serial`
-        # changes whenever a custom kind's CustomResourceDefinition does. `included` says what is sent of each
-        # object: "Object", "Metadata" or "None".
+        # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash.
+        # `resource.serial` is a number that changes with each change of a CustomResourceDefinition.
+        # `renderer.included` is how much of each object is sent: "Object", "Metadata" or "None".
         self._cache_key = sys.intern(
             repr((*self._format, call.resource.api_version, call.resource.serial, renderer.included))
         )
@@ -172,12 +175,12 @@ class _EventSender:
         )
 
     async def _encode_batch_in_thread(self, batch: ObjectBatch) -> Iterable[bytes]:
-        """Like `_encode_batch`, but encodes large objects in a thread, one at a time across all watches."""
+        """Like `_encode_batch`, but encodes large objects in a thread, so as not to block the event loop."""
         if self._format.as_kind == TABLE:
-            return await compute_in_thread(lambda: list(self._encode_batch(batch)), "encoding")
+            return await compute_in_thread(lambda: list(self._encode_batch(batch)), queue_name="encoding")
         for event in batch.events:
             if len(event.value) > LARGE_OBJECT_BYTES and self._cache_key not in event.forms:
-                await compute_in_thread(partial(self._encode_cached, event), "encoding")
+                await compute_in_thread(partial(self._encode_cached, event), queue_name="encoding")
         return self._encode_batch(batch)
 
     def _encode_cached(self, event: ObjectEvent) -> bytes:
@@ -236,7 +239,7 @@ class _EventSender:
 async def _write(request: HttpRequest, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
-            # Lets other tasks run if the time slice for writing API responses is used up.
+            # Yields to the event loop if API responses have used up their time budget for this iteration.
             await yield_if_due(for_response=True)
         await request.write(chunk, WRITE_TIMEOUT_SECONDS)
 

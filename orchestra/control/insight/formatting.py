@@ -10,7 +10,7 @@ from orchestra.control.insight.refs import ObjectName
 
 
 def command(verb: str, about: ObjectName, *words: str) -> str:
-    """Returns `orchestra VERB KIND/NAME WORDS... -n NAMESPACE`, quoted for a shell."""
+    """Returns `orchestra VERB KIND/NAME WORDS... -n NAMESPACE` for the object `about`, quoted for a shell."""
     namespace = ["-n", about.namespace] if about.namespace else []
     return shlex.join(["orchestra", *verb.split(), f"{about.kind.lower()}/{about.name}", *words, *namespace])
 

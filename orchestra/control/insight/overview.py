@@ -7,14 +7,16 @@ The overview has a summary and three lists: nodes, applications (top-level workl
 and volume claims. A "card" describes one item of a list, and a "window" is the requested page of a list. The
 state BAD means that an object needs attention, and BUSY that it is making progress or has a warning.
 
-The summary includes problems. Some come from "findings", the faults that `orchestra doctor` reports:
-`publisher.machines` has those about nodes and volumes, and also the nodes' total allocatable resources.
-Others come from periodic checks of whether requests can get through each Ingress, Gateway, HTTPRoute,
-GRPCRoute and Service. The code calls an object of these five kinds a "site".
+The summary includes problems, which have two more sources besides BAD items:
 
-The publisher's `index` has an `EntryList` for each list, with an "entry" for each item. An entry has the
-item's `health` (its state and a short `status` text), the `pods` of a node or an application, and their
-`counts` by state. An EntryList's `order` has the entries' sort keys, each of which ends with the item's name.
+- "Findings" are faults of the masters (the control plane servers), nodes and volumes, each with a remedy.
+- Periodic checks test whether requests can get through each Ingress, Gateway, HTTPRoute, GRPCRoute and
+  Service. The code calls an object of these five kinds a "site".
+
+The publisher's `index` has an `EntryList` for each list, with an "entry" for each item. `entry.health` is the
+item's state and a short `status` text. For a node or an application, `entry.pods` has its pods, and
+`entry.counts` their number in each state. An EntryList's `order` has the entries' sort keys, each of which
+ends with the item's name.
 
 `Attributes` describes a request for authorization, by its verb, API group, resource and namespace.
 """
@@ -66,7 +68,7 @@ _SITE_RESOURCES: Final = {
     kinds.INGRESS.kind: (kinds.INGRESS.group, kinds.INGRESS.plural),
     **{kind: (GATEWAYS, f"{kind.lower()}s") for kind in ("Gateway", "HTTPRoute", "GRPCRoute")},
 }
-# Besides the sites themselves, the kinds whose contents may appear in the text of a site's problem.
+# A site's problem may quote objects of these kinds as its cause, so the caller's access to them is checked.
 _CAUSE_KINDS: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
 
 
@@ -85,10 +87,10 @@ async def overview(
     namespace = request.application.namespace or request.namespace
     listed: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
     sees_all_pods = await permissions.may_list(kinds.POD)
-    # MEMBERS is the permission to list the masters (the control plane servers).
+    # MEMBERS is the permission to list the masters.
     sees_masters = await permissions.has(MEMBERS)
-    # The summary tells the caller which resources it omits: those that the checks above have denied. Gateways
-    # are checked only afterwards, so that they are not reported as omitted. Most clusters have none anyway.
+    # `hidden` names the resources that were denied so far. The summary tells the caller that it omits them.
+    # It is read before the checks below, so that it does not name Gateways, which most clusters do not use.
     hidden = permissions.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await permissions.has(each) for each in routing])
@@ -105,8 +107,8 @@ async def overview(
         async for _ in states:
             began = time.thread_time()
             update = viewer.update()
-            # The publisher limits its CPU use by pausing in proportion to `spent_seconds`. The first update
-            # is large, and is not counted.
+            # The publisher adds up the overview's CPU time in `spent_seconds`, and slows down its updates if
+            # that is high. A caller's first update is large, and is not counted.
             if viewer.has_begun:
                 publisher.spent_seconds += time.thread_time() - began
             viewer.has_begun = True
@@ -222,7 +224,7 @@ class _Viewer:
         def is_application(name: ObjectName) -> bool:
             return search in name.name and only in (None, name) and self._sees_application(name)
 
-        # The fields of cards that the caller lacks the permissions for.
+        # The fields of cards that the caller may not see. `requested` is the sum of a node's pod requests.
         hidden_of_nodes = () if sees_all_pods else ("pods", "pod_count", "requested")
         hidden_of_applications = []
         if not listed.issuperset((kinds.SERVICE, kinds.INGRESS)):
@@ -266,7 +268,8 @@ class _Viewer:
             update.now = publisher.now
             # A load is the resource usage of a node. The load without a key is that of all nodes together.
             if kinds.NODE in self._listed:
-                update.loads.add(used=publisher.used, allocatable=publisher.machines.allocatable)
+                total_allocatable = publisher.machines.allocatable
+                update.loads.add(used=publisher.used, allocatable=total_allocatable)
             for name in self._nodes.names:
                 update.loads.add(key=name.key, used=publisher.used_on(name.name))
         return update
@@ -308,8 +311,8 @@ class _Viewer:
         def is_granted(need: Attributes) -> bool:
             return (need.group, need.resource) in self._granted and self._namespace in ("", need.namespace)
 
-        # The observation is the result of checking the site. If the caller lacks a permission that it
-        # requires, only its state and a hint remain.
+        # The observation is the result of checking the site. If it reveals objects that the caller may not
+        # list, `redacted` keeps its state and replaces the details with the name of the missing permission.
         seen = site.observation.redacted(is_granted)
         remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
         return pb.Problem(state=seen.state, text=seen.text, remedy=remedy, subject=site.subject.ref)
@@ -322,20 +325,17 @@ class _Viewer:
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
         if kinds.NODE in self._listed:
             yield from self._problems_of_entries(index.nodes, lambda name: True, _PROBLEMS_PER_LIST)
-            # Skip the finding about nodes that are not ready: each of them is a BAD entry, see just above.
+            # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.
+            node_findings = publisher.machines.of_nodes
             yield from (
-                _problem_of_finding(it)
-                for it in publisher.machines.of_nodes
-                if not it.problem.endswith(" not ready")
+                _problem_of_finding(each) for each in node_findings if not each.problem.endswith(" not ready")
             )
         yield from self._problems_of_entries(
             index.applications, self._sees_application, self._problems_max or _PROBLEMS_PER_LIST
         )
         if kinds.PERSISTENT_VOLUME in self._listed:
-            yield from (
-                _problem_of_finding(each, is_bad=True)
-                for each in publisher.machines.of_volumes[:_PROBLEMS_PER_LIST]
-            )
+            volume_findings = publisher.machines.of_volumes[:_PROBLEMS_PER_LIST]
+            yield from (_problem_of_finding(each, is_bad=True) for each in volume_findings)
 
     def _problems_of_entries(
         self, entries: EntryList, is_seen: Callable[[ObjectName], bool], limit: int
@@ -348,7 +348,7 @@ class _Viewer:
             assert entry.health is not None
             text = entry.health.status
             if name.namespace and entry.counts[pb.BAD] and name.kind != kinds.POD.kind:
-                worst = next(row.health for row in entry.pods.values() if row.health.state == pb.BAD)
+                worst = next(pod.health for pod in entry.pods.values() if pod.health.state == pb.BAD)
                 text += f" ({worst.status})"
             yield pb.Problem(state=pb.BAD, text=text, subject=name.ref)
 

@@ -6,9 +6,9 @@ These modules read API objects through informers, and write them to the control 
     scheduler    takes pods from that queue, and runs the scheduling cycle
     binding      writes the chosen node to the pod
     preemptor    evicts pods of a lower priority
-    rebalancer   evicts pods whose replacements would get a better node, like Kubernetes' descheduler
+    rebalancer   evicts a pod if a new one would be scheduled to a better node, like Kubernetes' descheduler
 
-The subpackages do no I/O, so the command line and the node autoscaler run them on a copy of the cluster:
+The subpackages do no I/O, so the command line and the node autoscaler also use them to simulate scheduling:
 
     advice/      explains why a pod is not scheduled, and what would help
     algorithm/   the scheduling cycle, preemption, rebalancing and the queue

@@ -1,8 +1,9 @@
 """A helper program that converts the YAML configuration file of a master or a node agent to JSON.
 
-Such a file has one `FLAG: VALUE` entry for each command-line flag. `cli/daemons` runs this program as a
-subprocess, by this module's name, so that the YAML parser never occupies an agent's memory. It reads the file
-from standard input, and prints `{"entries": [[LINE, FLAG, VALUE], ...]}` or `{"line": N, "error": MESSAGE}`.
+Such a file has one `FLAG: VALUE` entry for each command-line flag. A master (a control plane server) or an
+agent runs this module with `python -m`, so that it need not keep the YAML parser in its own memory. The
+program reads the file from standard input, and prints `{"entries": [[LINE, FLAG, VALUE], ...]}` or
+`{"line": N, "error": MESSAGE}`.
 
 Unlike in a manifest, every scalar stays the string that was written, and the caller converts it to its flag's
 type. So the label `version: 1.10` keeps its zero.
@@ -18,7 +19,7 @@ from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.syntax.settings import NULL, compose
 from orchestra.objects.syntax.tree import Unreadable
 
-# The caller's limit on the file's size is not enough, because YAML aliases let each key repeat a large value.
+# This bounds the output: with YAML aliases, each key of a small file could repeat one large value.
 _KEYS_MAX = 200
 
 
@@ -73,7 +74,7 @@ def _scalar_text(node: yaml.Node) -> str:
 
 
 if __name__ == "__main__":
-    # Garbage collection at exit would only delay the waiting caller.
+    # Turns off Python's garbage collection at exit, which would only delay the waiting caller.
     skip_last_collections()
     try:
         json.dump({"entries": parse_entries(sys.stdin.buffer.read())}, sys.stdout)

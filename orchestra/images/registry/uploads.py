@@ -1,8 +1,8 @@
 """Tracks the unfinished blob uploads of the built-in container image registry, for `routes.py`'s handlers.
 
 Each master (control plane server) serves the registry. An upload is known only to the master that began it,
-and is lost when that master stops. Its data so far is in a partial file, the draft. `RegistryDisk` manages
-the registry's files on this master, and its `run` calls a blocking function in a thread.
+and is lost when that master stops. Its "draft" is a temporary file with the data so far. `RegistryDisk`
+manages the registry's files on this master, and its `run` calls a blocking function in a thread.
 """
 
 import contextlib

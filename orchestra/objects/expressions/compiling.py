@@ -1,8 +1,8 @@
 """Compiles the CEL expressions of a ValidatingAdmissionPolicy, or the `matchConditions` of a webhook.
 
-Validation calls `compile_all` when such an object is written, and admission calls `compile_cached` before it
-evaluates one. The results are cached by the expressions' texts. So both share one compilation, and changing
-any other field of the object causes no new one.
+`compile_all` is called to validate a policy or a webhook configuration when it is written. `compile_cached`
+is called when its expressions are needed to admit a request. Both use one cache, whose key is the text of the
+expressions, so an object is compiled again only if an expression has changed or the entry was evicted.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -31,11 +31,12 @@ from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
 
-# The limit on the total length of one object's expressions: ten times that of the largest published policies.
+# The limit on the total length of one object's expressions. Large real-world policies use about a tenth of
+# it.
 CHARACTERS_MAX: Final = 256 << 10
 # The limit on their regular expressions' total RE2 instructions. A typical pattern has fewer than a hundred.
 INSTRUCTIONS_MAX: Final = 2_000_000
-# Each expression counts as this many characters more than its length.
+# Added to the length of each expression, so that very short expressions also count toward the limits.
 _OVERHEAD_CHARACTERS: Final = 16
 # The total size of the cache, in characters of source. A character takes about a hundred bytes when compiled.
 _CACHE_SIZE_MAX: Final = 2 * CHARACTERS_MAX
@@ -95,9 +96,8 @@ class AdmissionPrograms:
     """The compiled expressions of a policy or a webhook. The lists correspond to those of ExpressionTexts."""
 
     def __init__(self, source: ExpressionTexts) -> None:
-        # The top-level CEL names that every expression can use, such as `object` and `request`, with their
-        # types. The argument is the type of `params`, if there is one.
-        declarations = declare_variables(DYN if source.has_params else None)
+        # The top-level CEL names that every expression can use, such as `object` and `request`, with types.
+        declarations = declare_variables(params=DYN if source.has_params else None)
         self.conditions = [
             compile_one(each, declarations | AUTHORIZER_VARIABLES, BOOL) for each in source.conditions
         ]
@@ -157,16 +157,17 @@ def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
         """Counts the RE2 instructions of each regular expression that is compiled."""
         nonlocal spent
         spent = spent + instructions
-        # IS_INLINE is true while this runs on the event loop, which must not be blocked for long. QUICK_COST
-        # is the CEL cost that takes about ten milliseconds, and one instruction counts as one unit of cost.
-        if spent > QUICK_COST and IS_INLINE.get():
+        # Do not block the event loop for long. QUICK_COST is the CEL cost that takes about ten milliseconds,
+        # and one instruction counts as one unit of cost.
+        is_on_event_loop = IS_INLINE.get()
+        if spent > QUICK_COST and is_on_event_loop:
             raise TooSlowForInline
         if spent > INSTRUCTIONS_MAX:
             raise ExpressionsTooLarge(
                 f"its patterns may compile to at most {INSTRUCTIONS_MAX} instructions together"
             )
 
-    # Within this block, `spend` is called when a literal regular expression in the CEL source is compiled.
+    # In this block, the CEL compiler calls `spend` for constant patterns, as in `name.matches("^a+$")`.
     with patterns.charged_to(spend):
         return {index: compile_cached(each) for index, each in sources.items()}
 

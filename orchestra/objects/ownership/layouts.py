@@ -4,8 +4,8 @@ A layout tells which values are atomic, and which fields identify the items of a
 schema of Kubernetes' structured-merge-diff. `layout_of` derives the layout of a built-in kind from its
 protobuf message, and `objects.custom.layouts` derives that of a custom kind from its OpenAPI schema.
 
-A `Schema` describes the JSON of a protobuf message as a collection of `Field`s. A field's `shape` is the JSON
-form of its values, and its `schema` describes them if they are objects with fields.
+Iterating over a `Schema` yields the `Field`s of one protobuf message. A field's `shape` is its JSON type,
+such as STRING or BOOL. If the field is a JSON object with named fields, its `schema` describes those.
 """
 
 from dataclasses import field
@@ -101,8 +101,8 @@ def _fill_fields(schema: Schema, fields: dict[str, Layout]) -> None:
     fields.update({message_field.name: _field_layout(message_field) for message_field in schema})
 
 
-# The layouts of each message's fields. On a miss, the cache first stores an empty dictionary and then calls
-# `_fill_fields`, which allows for messages that contain themselves.
+# Schema -> the layouts of its fields, computed at the first lookup. The cache stores an empty dictionary
+# before `_fill_fields` fills it, so that a message that contains itself causes no endless recursion.
 _fields: Final = RecursiveMemo[Schema, dict[str, Layout]](lambda schema: {}, _fill_fields)
 
 
@@ -110,9 +110,9 @@ def _field_layout(message_field: Field) -> Layout:
     if message_field.schema is None:
         single = _LEAVES.get(message_field.shape, STRING)
     else:
-        single = Layout((dict,), "map", message_field.atomic, _fields[message_field.schema])
+        single = Layout((dict,), "map", atomic=message_field.atomic, fields=_fields[message_field.schema])
     if message_field.is_map:
-        return Layout((dict,), "map", message_field.atomic, items=single)
+        return Layout((dict,), "map", atomic=message_field.atomic, items=single)
     if not message_field.is_list:
         return single
     # `map_keys` corresponds to x-kubernetes-list-map-keys, and `list_set` to x-kubernetes-list-type: set.
@@ -121,13 +121,13 @@ def _field_layout(message_field: Field) -> Layout:
         if message_field.schema
         else {}
     )
-    return Layout((list,), "list", not (keys or message_field.list_set), items=single, keys=keys)
+    return Layout((list,), "list", atomic=not (keys or message_field.list_set), items=single, keys=keys)
 
 
 def _key_default(key: Field) -> str | int | None:
     """Returns the value that a list's key field has in an item that omits it, or None if it has none."""
-    # `key_default` is the field's declared default, if any. `always_written` means that Kubernetes' JSON has
-    # the field even when it is unset.
+    # `key_default` is the declared default, such as "TCP" for a port's protocol, or "". `always_written`
+    # means that the field has no `omitempty` in Kubernetes' Go type, so it defaults to "" or 0.
     if key.key_default or key.always_written:
         return key.key_default if key.shape is Shape.STRING else 0
     return None

@@ -1,6 +1,7 @@
 """The node labels and conditions that describe a node's pod network, and helpers for the ports of pods.
 
-Agents (the node daemons) write the labels and conditions. The control plane and the command line read them.
+Node agents (Orchestra's kubelets) write the labels and conditions. The masters (the control plane servers)
+and the command line read them. Version numbers are those of Orchestra's releases.
 """
 
 from typing import Final
@@ -11,8 +12,8 @@ from orchestra.pb import core
 # The node label for the kind of network that the agent can give to pods. Agents of version 0.3.0 do not set
 # it.
 NETWORK_LABEL: Final = "orchestra.dev/network"
-# The label's values. With PODS, each pod has its own address. With VXLAN it has too, but other nodes can
-# reach it only through a VXLAN tunnel. With HOST, pods share the node's network.
+# The label's values. With PODS and VXLAN, each pod has its own IP address. With VXLAN, other nodes can reach
+# that address only through a VXLAN tunnel. With HOST, pods share the node's network.
 PODS = "pods"
 VXLAN = "vxlan"
 HOST = "host"
@@ -26,8 +27,8 @@ FIREWALL: Final = "Firewall"
 USER_NAMESPACE: Final = "UserNamespace"
 # The message of PodNetwork contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
-# A message for the user that says why a node has no pod network. Agents of version 0.4.0 report it if they
-# run as an ordinary user. Later versions report it only if they know no more specific reason.
+# The message of a node that has no pod network because its agent runs as an ordinary user. Agents after
+# version 0.4.0 prefer a more specific message if they have one.
 NOT_ROOT: Final = "the agent does not run as root"
 # This node condition is True while the node can enforce network policies. Agents of version 0.4.0 lack it.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"
@@ -39,13 +40,11 @@ ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 
 
 def gives_pods_addresses(node: core.Node) -> bool:
-    """Whether new pods on a node get their own addresses, even if some of their traffic is being dropped."""
+    """Whether new pods on a node get their own IP addresses, whether or not their packets get through."""
     conditions = (each for each in node.status.conditions if each.type == POD_NETWORK)
-    # The names in PathFaultType, such as NoAnswer, are the condition's reasons if packets get lost between
-    # this node and others.
-    return any(
-        each.status == "True" or each.reason in (FIREWALL, *PathFaultType.__members__) for each in conditions
-    )
+    # PathFaultType is an enum of the ways in which packets get lost between nodes, such as NoAnswer.
+    packet_loss_reasons = (FIREWALL, *PathFaultType.__members__)
+    return any(each.status == "True" or each.reason in packet_loss_reasons for each in conditions)
 
 
 def why_no_policies(node: core.Node) -> str:
@@ -70,5 +69,5 @@ def long_running_containers(spec: core.PodSpec) -> list[core.Container]:
 
 
 def long_running_ports(spec: core.PodSpec) -> list[core.ContainerPort]:
-    """Returns the ports of regular containers and sidecars, in the order in which port names are resolved."""
+    """Returns the ports of the regular containers, and then those of the sidecars."""
     return [port for container in long_running_containers(spec) for port in container.ports[:]]

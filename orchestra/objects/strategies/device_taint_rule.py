@@ -10,7 +10,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The descriptions for `explain` and OpenAPI, by type name and field name. The key "" is for the type itself.
 DOCS = {
     "DeviceTaintRule": {
         "": "Adds a taint to devices, independent of their driver.",

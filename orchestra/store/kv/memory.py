@@ -1,7 +1,7 @@
 """An in-memory key-value `Store` without Raft or disk, for tests.
 
 Writes are applied immediately, and are lost with the process. The state machine, the watches and the leases
-are the same code that a member of the Raft group runs.
+(times to live for keys, as in etcd) are the same code that a member of the Raft group runs.
 """
 
 from orchestra.base.clock import Clock, SystemClock
@@ -15,7 +15,7 @@ from orchestra.store.mvcc.retention import Retention, plan_compaction
 
 
 class MemoryStore(LocalStore):
-    """A Store in memory. Its base class reads from the state machine, and proposes writes to a command log.
+    """A Store in memory. Its base class reads from the state machine, and hands writes to `_ImmediateLog`.
 
     Leases expire when the caller advances the clock and calls `expire_due`, or automatically during `run`.
     retention: how much history compaction keeps.

@@ -7,7 +7,7 @@ The archive's comment is the last thing in the file. It contains the offset at w
 CRC-32 of the items' names and comments (in ZIP, each entry has a comment too). An item that could not be read
 while the backup was taken is still listed, with the reason as its comment.
 
-All functions here do blocking I/O. A `Disk` is the interface through which the store reads and writes files.
+All functions here do blocking I/O. A `Disk` is a thin interface to the file system.
 """
 
 import contextlib
@@ -83,8 +83,8 @@ class AnnexWriter:
 
     def _open_archive(self) -> zipfile.ZipFile:
         if self._archive is None:
-            # Not ZipFile's mode "a": if a value near the end of the snapshot is itself a ZIP file, that mode
-            # would append to it.
+            # Do not use ZipFile's mode "a". The snapshot may contain a ZIP file, for example in a ConfigMap,
+            # and that mode could mistake it for an existing archive to extend.
             # `close` runs the callbacks in reverse: end the item, set the comment, close the archive, sync.
             file = self._stack.enter_context(self._path.open("r+b"))
             self._stack.callback(os.fsync, file.fileno())
@@ -138,7 +138,7 @@ class Annex:
         ]
 
     def chunks(self, name: str) -> Iterator[bytes]:
-        """Yields an item's bytes in chunks. A wrong checksum raises an error before the last chunk."""
+        """Yields an item's bytes in chunks. If its CRC is wrong, the last read raises AnnexDamaged."""
         assert self._archive is not None
         with self._translate_errors(name), self._archive.open(name) as reader:
             while chunk := reader.read(CHUNK_BYTES):

@@ -9,14 +9,16 @@ Without a master the pods keep running, and the next Register carries the status
 "relay" (proxy) the session to the leader, for an agent that cannot reach the leader itself.
 
 In a large cluster (above 100 nodes), each agent connects to a random master, and followers relay the sessions
-so that the leader has fewer connections. When the leader changes, the agent keeps its connection and opens a
-new stream on it. The leader turns this mode on by sending a `Pace` message, which has slower ping intervals.
+so that the leader has fewer connections. When the leader changes, the agent opens a new stream on its
+existing connection to the follower. The leader announces this mode with a `Pace` message, which holds a
+longer interval and timeout for keep-alive pings.
 
 `MasterChooser` decides which master to try next. Its `on_*` methods tell it what has happened, and those for
-failures, refusals and redirects return how many milliseconds to wait first. `MasterDialer` opens the
-connections. While a stream is still open, it may prepare a "replacement" connection for the next one: if the
-master stops answering pings, or if the leader becomes reachable during a relayed session. The old connection
-is then "retired": it stays open until the leader has accepted the new session.
+failures, refusals and redirects return how many milliseconds to wait first.
+
+`MasterDialer` opens the connections. It may open a "replacement" connection while a stream is still running:
+to another master if the current one stops answering pings, or directly to the leader if the session is being
+relayed. The old connection is then "retired": it stays open until the leader has accepted the new session.
 """
 
 import asyncio
@@ -149,8 +151,9 @@ class MasterSession:
     def request_lease(self) -> None:
         """Requests the node's lease with a heartbeat now, and keeps renewing it.
 
-        This is no Lease object, but the leader's promise not to replace the node's pods for a time. Pods with
-        the annotation `orchestra.dev/at-most-one: "true"` are stopped before it expires (`registration.py`).
+        This is no Lease object. It applies to pods with the annotation `orchestra.dev/at-most-one: "true"`,
+        which must never run on two nodes at once. The node stops those pods before its lease expires, and the
+        leader starts no replacements for them on other nodes until it has expired.
         """
         self.registration.lease_wanted = True
         self._requests.request_heartbeat()
@@ -159,9 +162,8 @@ class MasterSession:
         """Tells the master that this agent is exiting. It waits for at most one second.
 
         restarting_s: how long the master should wait for a new agent before it replaces the node's pods.
-        attended: whether the containers' parent process, which outlives the agent, will keep an RPC
-        (`Attend`) open to the master until a new agent connects. If that RPC breaks, the master treats the
-        node as lost.
+        attended: whether the containers' parent process, which outlives the agent, will show the master that
+        the node is alive until a new agent connects. It does so by keeping the RPC `Attend` open.
         """
         if not self._connected:
             return
@@ -193,6 +195,7 @@ class MasterSession:
             self._notify_if_unauthorized(error)
             if isinstance(error, TimeoutError):
                 self._warn_unreached(master, error)
+                # `on_timeout` returns an extra random delay, which spreads out the retries of many agents.
                 return self._masters.on_no_answer() + self._masters.on_timeout()
             return self._masters.on_no_answer()
         stream: SessionStream | None = None
@@ -252,8 +255,8 @@ class MasterSession:
                 return wait_ms
         self._warn_unreached(connection.address, error)
         if not self._connected:
-            late_ms = self._masters.on_timeout() if isinstance(error, TimeoutError) else 0
-            return self._masters.on_registration_failed(connection.address) + late_ms
+            extra_delay_ms = self._masters.on_timeout() if isinstance(error, TimeoutError) else 0
+            return self._masters.on_registration_failed(connection.address) + extra_delay_ms
         wait_ms = self._masters.on_session_ended(connection.address, synced=is_synced)
         self._dialer.retire_if_replaced(connection)
         return wait_ms
@@ -261,7 +264,8 @@ class MasterSession:
     async def _register(self, stream: SessionStream, connection: MasterConnection) -> int:
         """Registers, and serves the stream to its end. Returns the milliseconds to wait before the next."""
         master = connection.address
-        first = await stream.register(self._masters.welcome_timeout_seconds(_WELCOME_TIMEOUT_S))
+        timeout_s = self._masters.welcome_timeout_seconds(small_cluster_seconds=_WELCOME_TIMEOUT_S)
+        first = await stream.register(timeout_s)
         if first.HasField("refused"):
             return self._handle_refusal(connection, first.refused)
         welcome = first.welcome
@@ -269,6 +273,7 @@ class MasterSession:
         self._connected = True
         self.stub = connection.stub
         self.registration.masters = tuple(welcome.masters)
+        # `attends` means that this master implements the RPC `Attend` (see `say_goodbye`).
         self.registration.on_welcome(master, int(welcome.lease_ms), supports_attend=welcome.attends)
         self._masters.on_welcome(welcome.masters)
         self._dialer.close_retired()
@@ -297,8 +302,8 @@ class MasterSession:
         if self._masters.is_large_cluster:
             return ((RELAY_VIA_FOLLOWER, "true"),)
         # LOST_MASTER names the master to which the connection has just broken, so that a follower does not
-        # redirect the agent straight back to it. If that master is still the leader, WANTS_RELAY asks the
-        # follower to relay the session instead.
+        # redirect the agent straight back to it. WANTS_RELAY asks the follower to relay the session to the
+        # lost master, if that one is still the leader.
         relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
         return ((LOST_MASTER, self._masters.lost_master), *relay) if self._masters.lost_master else None
 
@@ -324,8 +329,8 @@ class MasterSession:
         if refused.leader_address:
             log.info("redirected to the leading master", master=master, leader=refused.leader_address)
             return self._masters.on_redirect(refused.leader_address)
-        # `taken`: another agent is connected under this node's name, though it may be dead. `displaced`: it
-        # has sent a message since this agent first tried to register, so this agent has to stop its own pods.
+        # `taken` means that another agent, possibly dead, is registered under this node's name. `displaced`
+        # means that the other agent is certainly alive, so this agent has to stop its own pods.
         self.registration.on_refusal(taken=refused.taken, displaced=refused.displaced)
         self._warn_once("refused by the master", master, refused.reason)
         return self._masters.on_refusal(int(refused.retry_after_ms))

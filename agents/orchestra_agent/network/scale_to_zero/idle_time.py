@@ -1,9 +1,9 @@
 """Reads from the kernel how long Services have been idle, so that the control plane can scale them to zero.
 
-This is part of the agent (the node daemon, like the kubelet). `packet_holder.py`, which handles scaling to
-zero on the node, calls it in a thread, because it blocks. It raises OSError. There are two sources:
+This is part of the node agent (Orchestra's kubelet). `idle_ms` blocks, so `packet_holder.py` calls it in a
+thread. It may raise OSError. It reads two sources:
 
-- The nftables set USED_SET has an element for each *frontend* (an IP address, protocol and port of a
+- The nftables set USED_SET has an element for each `NatFrontend` (an IP address, protocol and port of a
   Service). The element's timeout restarts whenever a connection begins or ends (`netfilter/sleep_rules.py`),
   so the time that is left gives the time since the last use.
 - Connection tracking shows whether a TCP connection is still open.
@@ -38,8 +38,8 @@ class WatchedService(NamedTuple):
     endpoint_ips: Collection[str]
 
 
-# The decorator runs the function in the network namespace that has the node's nftables rules. For an agent
-# that does not run as root, that is not the namespace of the agent itself.
+# An agent that does not run as root keeps the node's nftables rules in a separate network namespace. The
+# decorator runs the function in that namespace, if there is one.
 @netns.in_pod_network
 def idle_ms(table: str, services: Mapping[str, WatchedService]) -> dict[str, int]:
     """Returns for how long each Service has had no connection. `table` names the node's nftables table."""
@@ -65,7 +65,7 @@ def _ms_since_last_use(
             # USED_SECONDS is the full timeout of an element.
             ages_ms[key] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
-        # A frontend is missing from the set until the agent has updated nftables. It counts as just used.
+        # A frontend that has not been added to the set yet gets an idle time of 0.
         name: min(ages_ms.get(_element_key(each), 0) for each in watched.frontends)
         for name, watched in services.items()
     }

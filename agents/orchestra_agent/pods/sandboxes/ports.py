@@ -5,12 +5,12 @@ agent (the node's daemon, like the kubelet) chooses a free port, and tells the p
 variable. Several nodes, each with its own agent, may share one machine and its ports. `network_attachment.py`
 calls this module.
 
-Some programs are assumed to listen on their containerPort, whatever port the agent chooses. That is so if the
-container has an image and no `command`, or if its `env` sets PORT to the containerPort. `fixed_port` returns
-the containerPort for these, and 0 for all others.
+Some programs are assumed to listen on their containerPort, whatever port the agent chooses: an image's own
+entrypoint (the container has no `command`), and a program whose `env` sets PORT to the containerPort.
+`fixed_port` returns the containerPort for these, and 0 for all others.
 
-A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, and `host` is
-the manifest's hostIP. Its `fixed` is unrelated to `fixed_port`: it means that the manifest sets a hostPort.
+A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, `host` is the
+manifest's hostIP, and `fixed` says whether the manifest sets a hostPort.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -33,8 +33,9 @@ Ports = Mapping[str, Sequence[HostPort]]
 async def free_fixed_ports(containers: Iterable[core.Container], address: str) -> None:
     """Makes the Service proxies on this machine stop listening on the ports that these containers require.
 
-    On a node whose pods have no IP addresses of their own, the agent's proxy serves Services at 127.x.y.z.
-    While it listens on a port there, no container can bind that port at 0.0.0.0. `address` is the node's IP.
+    If a node's pods have no IP addresses of their own, its agent runs a userspace proxy that listens for each
+    Service on a loopback address. While the proxy listens on a port, no container can bind the same port at
+    0.0.0.0. `address` is the node's IP address.
     """
     for container in containers:
         for port in container.ports:
@@ -54,7 +55,7 @@ async def reserve_ports(
 
     If a terminating pod still has one of the hostPorts, this waits until it is free. `address` is the node's
     IP address. `previous_status` is the pod's status from before a reboot. The pod gets the same ports again
-    if they are free, because other nodes keep using them until the control plane announces new ones.
+    if they are free, because other nodes send Service traffic to the old ports until they learn of new ones.
     Raises: HostPortTaken, NoFreePort, OSError; nothing is reserved then.
     """
     while True:

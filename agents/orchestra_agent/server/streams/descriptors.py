@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable
 
 # The size of one read. From 128 KiB on, malloc may call mmap for each buffer, which is slower.
-PIECE_BYTES = 120 << 10
+READ_SIZE_BYTES = 120 << 10
 
 
 class AsyncFile:
@@ -19,10 +19,10 @@ class AsyncFile:
         self._finished = False
 
     async def read(self) -> bytes:
-        """Returns the next bytes, at most PIECE_BYTES of them, or b"" at the end."""
+        """Returns the next bytes, at most READ_SIZE_BYTES of them, or b"" at the end."""
         while True:
             try:
-                return os.read(self.fd, PIECE_BYTES)
+                return os.read(self.fd, READ_SIZE_BYTES)
             except BlockingIOError:
                 if self._finished:
                     return b""

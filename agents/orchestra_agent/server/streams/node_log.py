@@ -5,7 +5,7 @@ shippers that mount it. So, unlike the kubelet, this module follows a symbolic l
 place in the folder. For example, the links in its subfolder `containers/` lead to the log files in `pods/`.
 
 A `StreamCall` is the streaming gRPC call that carries the response. Its `send` sends one message with the
-given fields. PIECE_BYTES is the most data in one message.
+given fields. READ_SIZE_BYTES is the most data in one message.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from urllib.parse import quote
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.server.streams.call import StreamCall
-from orchestra_agent.server.streams.descriptors import PIECE_BYTES
+from orchestra_agent.server.streams.descriptors import READ_SIZE_BYTES
 
 ENTRIES_MAX: Final = 50_000
 
@@ -110,14 +110,14 @@ def _listing_of(fd: int) -> bytes:
 async def _send_directory(call: StreamCall, fd: int) -> None:
     page = await asyncio.to_thread(_listing_of, fd)
     await call.send(opened=True, entry=streams.DIRECTORY)
-    for start in range(0, len(page), PIECE_BYTES):
-        await call.send(data=page[start : start + PIECE_BYTES])
+    for start in range(0, len(page), READ_SIZE_BYTES):
+        await call.send(data=page[start : start + READ_SIZE_BYTES])
 
 
 async def _send_file(call: StreamCall, fd: int, size: int) -> None:
     """Sends at most the file's initial `size`, because the file may grow faster than the client reads."""
     await call.send(opened=True, entry=streams.FILE)
-    while data := os.read(fd, min(PIECE_BYTES, size)):
+    while data := os.read(fd, min(READ_SIZE_BYTES, size)):
         size -= len(data)
         await call.send(data=data)
         # Lets other tasks run while a large file is read.

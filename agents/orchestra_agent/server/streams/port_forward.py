@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.server.streams.call import StreamCall
-from orchestra_agent.server.streams.descriptors import PIECE_BYTES
+from orchestra_agent.server.streams.descriptors import READ_SIZE_BYTES
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.worker import PodWorker
@@ -60,7 +60,7 @@ async def _relay(call: StreamCall, connection: socket.socket) -> None:
         await call.send(opened=True)
         call.receive(write)
         with contextlib.suppress(ConnectionError):
-            while data := await loop.sock_recv(connection, PIECE_BYTES):
+            while data := await loop.sock_recv(connection, READ_SIZE_BYTES):
                 await call.send(data=data)
         await call.send(data_end=True)
         await client_ended.wait()
@@ -77,16 +77,16 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
     network = worker.network
     port = port_request.port
     address = network.addresses[0]
-    # `network.ports` has the declared ports of each container. Despite its name, `host_port` is not the
-    # manifest's hostPort, but the port on which the container listens. `host` is the IP address on which it
-    # listens, or "" if it has no particular one.
+    # `network.ports` has the declared ports of each container.
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
-    addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
-    # `proxy` is set if the connection is for one of the API's proxy subresources.
-    if not port_request.HasField("proxy"):
-        # Only port-forward may reach a server that listens on 127.0.0.1 alone. The proxy subresources have
-        # their own RBAC permissions, which must not give access to such a server.
-        addresses.append(("127.0.0.1", addresses[0][1]))
+    listening_ip = (declared[0].host or address) if declared else address
+    listening_port = declared[0].host_port if declared else port
+    addresses = [(listening_ip, listening_port)]
+    is_for_proxy_subresource = port_request.HasField("proxy")
+    if not is_for_proxy_subresource:
+        # As in Kubernetes, port-forward also reaches a server that listens only on the pod's loopback
+        # address. A user who may only use `pods/proxy` or `services/proxy` must not reach such a server.
+        addresses.append(("127.0.0.1", listening_port))
     why = ""
     for target in addresses:
         try:
@@ -94,7 +94,7 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
         except OSError as error:
             why = why or _describe_error(error)
     port_text = f"port {port}" + (
-        f" ({addresses[0][1]} on the node)" if declared and not network.has_own_namespace else ""
+        f" ({listening_port} on the node)" if declared and not network.has_own_namespace else ""
     )
     # `title` is the pod's namespace/name.
     raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why}")

@@ -1,8 +1,6 @@
 """The RBAC controller: maintains the default roles and bindings, and the rules of aggregated ClusterRoles.
 
 It combines Kubernetes' reconciliation of the bootstrap policy with its ClusterRole aggregation controller.
-`plan` returns the ClusterRoles and ClusterRoleBindings that have to be written, and `plan_in_namespace`
-returns the default Roles in kube-system (SYSTEM_NAMESPACE) that have to be written.
 """
 
 import contextlib
@@ -52,12 +50,12 @@ class RolesReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates or updates each role and binding that differs from its desired state."""
         cluster_roles, bindings, roles = self.informers
-        planned = (
-            *plan(cluster_roles.list(), bindings.list()),
-            *plan_in_namespace(roles.list(SYSTEM_NAMESPACE)),
-        )
+        cluster_wide_to_write = list(plan(cluster_roles.list(), bindings.list()))
+        system_roles_to_write = plan_in_namespace(roles.list(SYSTEM_NAMESPACE))
+        planned = (*cluster_wide_to_write, *system_roles_to_write)
         await run_in_batches([partial(self._write, obj) for obj in planned])
-        # With many roles, pause before the next reconcile, so that it handles several changes together.
+        # The cooldown is a pause before the next reconcile, so that it handles several changes together. It
+        # grows with the number of ClusterRoles.
         return ReconcileResult(cooldown_ns=cooldown_ns_for(len(cluster_roles)))
 
     async def _write(self, obj: ApiObject) -> None:

@@ -1,7 +1,6 @@
 """The tracking finalizer, which keeps a Job's pod in the store until the Job has counted it.
 
-The Job controller adds and removes the finalizer. Other controllers check for it before they delete a pod: if
-it is present, they set the DisruptionTarget condition, on which the Job's pod failure policy may match.
+The Job controller adds and removes the finalizer.
 
 Source: Kubernetes' pkg/controller/job/tracking_utils.go.
 """
@@ -33,8 +32,9 @@ def remove_tracking_finalizer(pod: core.Pod) -> bool:
 
 
 def has_ended(pod: core.Pod) -> bool:
-    """Whether the pod has succeeded or failed, or is deleted and kept only by finalizers.
+    """Whether the pod has succeeded or failed, or is being deleted with a grace period of 0.
 
-    In the second case the Job must not wait for a final phase, because the pod's node may never report one.
+    Only finalizers keep such a deleted pod. The Job must not wait for it to succeed or fail, because its node
+    may never report that.
     """
     return is_finished(pod) or (is_deleting(pod) and not pod.metadata.deletionGracePeriodSeconds)

@@ -1,7 +1,8 @@
 """Stores the "marks" of the dashboard's history: records of Events, changes, rollouts and failovers.
 
-A change is a client's creation, update or deletion of an object. A failover is the loss or return of a node,
-or a change of the leader (the master that runs the controllers). Times are seconds since the Unix epoch.
+A change is a client's creation, update or deletion of an object. A rollout mark says that a workload's
+rollout has begun or ended. A failover is the loss or return of a node, or the election of another control
+plane server as the leader. Times are seconds since the Unix epoch.
 
 Marks are kept in memory, in several "rings": buffers of a fixed size that drop their oldest marks. Each
 category of marks has its own ring, so that a flood in one category does not push out the others. This module
@@ -16,7 +17,7 @@ from orchestra.control.insight.history.series import KEPT_SECONDS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX
 
-# The size of each of the seven rings. A mark takes about 500 bytes.
+# The capacity of each ring. A mark takes about 500 bytes.
 RING_BYTES: Final = 1 << 20
 # The memory that a stored mark takes besides its encoding.
 _OVERHEAD_BYTES: Final = 300
@@ -59,7 +60,7 @@ class Timeline:
         self.serial = 0
 
     def add(self, mark: pb.Mark) -> None:
-        """Adds a mark. Of two marks with the same id, the later one is kept, or the first if they tie."""
+        """Adds a mark. If one with the same id exists, it is replaced only by a mark with a later `time`."""
         ring = self._rings[_ring_of(mark)]
         encoded = mark.SerializeToString()
         existing = ring.marks.get(mark.id)

@@ -10,8 +10,9 @@ two logs of the view: `changes` has every node that changed or gained or lost a 
 the changes that may have made room. A log's `position` is its current end. Its `changed_since` returns the
 numbers of the nodes logged after a position, or None if all nodes have to be treated as changed.
 
-The "work budget" counts work in units of about a microsecond. When it runs out, `spend` raises
-DecisionPaused, so that the scheduler can yield to the event loop and resume later.
+The "work budget" limits how long the scheduler computes without yielding to the event loop. `spend` takes
+the estimated microseconds of a step. When the budget runs out, it raises DecisionPaused, and the scheduler
+resumes later.
 """
 
 from collections import OrderedDict
@@ -46,7 +47,7 @@ class NodeReasons:
     __slots__ = ("_evaluate", "_nodes", "_position", "_unevaluated", "_units", "_view")
 
     def __init__(self, view: ClusterView, evaluate: Callable[[NodeView], Iterable[str]], units: int) -> None:
-        """`evaluate` returns the reasons of a node. Each call costs `units` of the work budget."""
+        """`evaluate` returns the reasons of a node. `units` is its estimated microseconds per call."""
         self._view = view
         self._evaluate = evaluate
         self._units = units
@@ -59,22 +60,22 @@ class NodeReasons:
     def current(self) -> dict[str, NodeSet]:
         """Returns the nodes by reason. The sets may include deleted nodes. Raises: DecisionPaused."""
         view = self._view
-        numbered = self._view.node_index
+        node_index = view.node_index
         changed = None if self._position is None else view.changes.changed_since(self._position)
         self._position = view.changes.position
         if changed is None:
             self._nodes = {}
-            self._unevaluated = set(range(len(numbered.by_number)))
+            self._unevaluated = set(range(len(node_index.by_number)))
         elif changed:
             kept = ~sum(1 << number for number in changed)
             self._nodes = {why: nodes & kept for why, nodes in self._nodes.items()}
             self._unevaluated |= changed
         while self._unevaluated:
             # The entry of a deleted node is None.
-            if (node := numbered.by_number[self._unevaluated.pop()]) is not None:
+            if (node := node_index.by_number[self._unevaluated.pop()]) is not None:
                 for why in self._evaluate(node):
                     self._nodes[why] = self._nodes.get(why, 0) | node.bit
-                numbered.work_budget.spend(self._units)
+                node_index.work_budget.spend(self._units)
         # The set is empty already, but `pop` does not free its memory.
         self._unevaluated.clear()
         return self._nodes
@@ -83,7 +84,7 @@ class NodeReasons:
 class CapacityCache:
     """Remembers which nodes have no room for pods of one size.
 
-    Room changes with every placed pod, so a node is checked only when it is about to be chosen.
+    Each placed pod changes a node's room, so nodes are not checked in advance, but only in `find_node`.
     """
 
     __slots__ = ("_position", "_shape", "_shortages", "_view", "full")
@@ -92,7 +93,7 @@ class CapacityCache:
         self._view = view
         self._shape = shape
         self._position = view.openings.position
-        # The nodes that were found to have no room, and have had no opening since.
+        # The nodes that were found to have no room, and have not appeared in `view.openings` since.
         self.full: NodeSet = 0
         self._shortages = NodeReasons(view, partial(shortages, shape), units=3)
 
@@ -107,7 +108,8 @@ class CapacityCache:
     def find_node(self, among: NodeSet, start: int = 0) -> NodeView | None:
         """Returns a node with room from `among`, or None.
 
-        It searches downward from the node number `start - 1`, and wraps around to the highest number.
+        It tries the highest node numbers below `start` first: for 5 nodes and `start=2`, in the order
+        1, 0, 4, 3, 2.
         """
         if self.full:
             among &= ~self.full
@@ -118,7 +120,7 @@ class CapacityCache:
                 return node
             self.full |= node.bit
             among ^= node.bit
-            self._view.node_index.work_budget.spend(4)
+            self._view.node_index.work_budget.spend(units=4)
         return None
 
     def nodes_by_shortage(self) -> dict[str, NodeSet]:

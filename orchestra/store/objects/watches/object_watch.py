@@ -12,7 +12,7 @@ the plain key-value store, without the deadlines and the translation of errors t
 
 A `Filter` has the kind, the key range and the selectors of a watch. An `EventFactory` turns stored values and
 their changes into the events that the client sees. `WatchCache.throttle` lets only one watch proceed in each
-iteration of the event loop, so that watches which are catching up do not starve Raft.
+iteration of the event loop, so that watches do not delay the store's replication, which shares that loop.
 """
 
 import asyncio
@@ -80,8 +80,8 @@ class ObjectWatch(Generic[ObjectT_co]):
         # What is left of the store's last batch, and that batch's revision.
         self._changes: deque[Event] = deque()
         self._changes_end = 0
-        # False from the drop of a cursor until the next batch from the store, so that the watch makes
-        # progress before it joins the cache again.
+        # Whether the watch may switch to the cache. After the cache has dropped its cursor, it must first
+        # read one batch from the store, so that it makes progress.
         self._may_join = True
         # Whether more events are ready, so that the watch must yield to the event loop before it goes on.
         self._must_yield = False
@@ -93,14 +93,14 @@ class ObjectWatch(Generic[ObjectT_co]):
 
     @property
     def revision(self) -> int:
-        """The revision for a bookmark: every event up to it has been read. 0 during the initial state."""
+        """The revision up to which all events have been returned. 0 until the initial events are sent."""
         if self._cursor is not None:
             return self._cursor.revision
         return 0 if self._initial else self._revision
 
     @property
     def read_revision(self) -> int:
-        """Like `revision`, but while catching up it also advances past writes outside the watched keys."""
+        """Like `revision`, but it may be newer if the store has since written only keys of other objects."""
         return self.revision if self._watch is None or self._changes else self._watch.read_revision
 
     def __aiter__(self) -> Self:
@@ -123,7 +123,7 @@ class ObjectWatch(Generic[ObjectT_co]):
                 self._must_yield = True
             else:
                 batch = cursor.take()
-                # `next_link_weight` is positive if the cache has more events that the cursor has not read.
+                # The cache is a linked list of batches. The next link weighs 0 if there are no unread events.
                 self._must_yield = cursor.next_link_weight > 0
                 if batch is None and not self._must_yield:
                     await cursor.changed()
@@ -141,7 +141,7 @@ class ObjectWatch(Generic[ObjectT_co]):
             result = await self._store.range(Range(*object_filter.keys()))
             # A BulkFilter applies the selectors to a whole list, without decoding most of the objects.
             bulk_filter = BulkFilter(object_filter, self._events.decoder)
-            # `everything` means that the key range alone selects the objects.
+            # `everything` is true if the filter accepts every object in its key range.
             selected = result.kvs if object_filter.everything else await bulk_filter.all_selected(result.kvs)
             self._revision = result.revision
             self._existing = deque(selected)
@@ -260,6 +260,7 @@ class ObjectWatch(Generic[ObjectT_co]):
         self._closed = True
         if self._cursor is not None:
             self._cursor.drop()
+            # Wakes a reader that waits in `cursor.changed()`.
             self._cursor.wake()
         if self._watch is not None:
             self._watch.close()
