@@ -23,9 +23,11 @@ from orchestra.base.system.portability import open_to_read
 # base64.
 PEM_KEYS = ("certificate-authority-data", "client-certificate-data", "client-key-data")
 _CONFIG_BYTES_MAX = 1 << 20
-# An unquoted value that YAML reads as a string, unless it is one of _YAML_KEYWORDS. It begins with a letter;
-# or with a digit, and has a letter that YAML never uses in a number (unlike the x in 0x1f); or with an IPv4
-# address and a port.
+# An unquoted value that YAML reads as a string, unless it is one of _YAML_KEYWORDS. It begins in one of
+# these ways, none of which YAML reads as a number:
+# - with a letter, as in `default`;
+# - with a digit, and later a letter such as g or k, as in `7k2` (but not `0x1f` or `1e3`);
+# - with an IPv4 address and a port, as in `10.0.0.5:7070`.
 _WORD = r"(?:[A-Za-z]|[0-9][\w.]*?[g-np-su-wyz]|[0-9]+(?:\.[0-9]+){3}:[0-9])(?:[\w+/=.,@:-]*[\w+/=])?"
 # `KEY:` or `KEY: VALUE`, indented by up to two levels. The groups are the indentation, the key and the value.
 _PLAIN_LINE = rf"(?a)((?:  ){{0,2}})({_WORD}):(?: ({_WORD}))?"
@@ -35,7 +37,7 @@ _YAML_KEYWORDS = ("null", "true", "false", "yes", "no", "on", "off", "y", "n")
 
 
 class Context(NamedTuple):
-    """A context of the file. Empty strings mean the defaults."""
+    """A context of the file. A field is empty if the file does not set it."""
 
     # One or several HOST:PORT, separated by commas.
     server: str = ""
@@ -98,7 +100,7 @@ def read_plain(data: bytes) -> dict[str, Any] | None:
     Returns None for any other YAML. This is a fast path: importing the full YAML parser would take a quarter
     of the run time of a quick command such as `orchestra get`.
     """
-    # The mappings that are open, by their depth.
+    # The top-level mapping, followed by the nested mappings that lead to the current line.
     mappings: list[dict[str, Any]] = [{}]
     for line in data.decode("ascii", "replace").removesuffix("\n").split("\n"):
         if (found := re.fullmatch(_PLAIN_LINE, line)) is None:

@@ -1,8 +1,8 @@
 """Reads and sets the status conditions of a CustomResourceDefinition.
 
-The API server sets these conditions when a definition is created or deleted (see
-`strategies/custom_resource_definition.py`), and so do the custom resource controllers. Each master (API
-server) reads Established to decide whether it serves the custom kind.
+The API server sets these conditions when a definition is created or deleted. The controllers in
+`control/controllers/custom_resources` keep them up to date. Each API server reads Established to decide
+whether it serves the custom kind.
 """
 
 from typing import Final, NamedTuple

@@ -7,13 +7,13 @@ and `contract.Runtime` each method. Requests and keys keep the names that releas
 "given" is the list of file descriptors that came with a reply, and "renew" is the upgrade.
 `SpawnerClient.call` awaits a request's reply, and `post` expects none.
 
-The node's "lease" is the time until which the control plane promises not to start the node's pods elsewhere.
-A pod with the annotation `orchestra.dev/at-most-one: "true"` is "leased": the spawner kills it when the lease
-expires, so that it never runs at the same time as its replacement. The expiry (`lease_ns`, `until_ns`) is on
-CLOCK_BOOTTIME, whereas a container's `started_ns` counts from the Unix epoch.
+The node's "lease" is not a Lease object, but the time until which the control plane promises not to start the
+node's pods elsewhere. A pod with the annotation `orchestra.dev/at-most-one: "true"` is "leased": the spawner
+kills it when the lease expires, so that it never runs at the same time as its replacement. The expiry
+(`lease_ns`, `until_ns`) is on CLOCK_BOOTTIME, whereas a container's `started_ns` counts from the Unix epoch.
 
-The code here is the same with and without Linux namespaces: the spawner omits what the machine does not
-allow.
+Unlike in Kubernetes, a container may have no image, and then runs a program from the node's own files. On a
+machine that does not allow Linux namespaces, the spawner runs containers as plain processes.
 """
 
 from __future__ import annotations
@@ -67,24 +67,28 @@ log = get_logger("agent.runtime")
 
 _START_TIMEOUT_S = REQUEST_TIMEOUT_S
 _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
-# The values for keys that an older spawner omits from its reply to "list". Among those keys are:
+# The values for keys that an older spawner omits from its reply to "list":
+#   confines        whether the spawner can hide the node's files from a pod
+#   apparmor        whether it can apply AppArmor profiles
+#   propagates      whether it understands mount propagation and mount options
 #   why_no_users    why pods cannot have user namespaces, or "" if they can
-#   read_only       why the node has no overlayfs, or "" if it has
+#   read_only       why the node has no overlayfs, without which root file systems are read-only; or ""
 #   groups          the version of cgroups, or 0 without them
-#   groups_lacking  the names of the missing cgroup controllers
 #   groups_missing  why cgroups or some of their controllers are missing
+#   groups_lacking  the names of the missing cgroup controllers
 _LIST_DEFAULTS: protocol.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
     "lease_ns": 0,
 }  # fmt: skip
+# "folders" has the directory of the cgroup that contains all pods, by controller. "pid" is the spawner's.
 _STATS_DEFAULTS: protocol.StatsReplyOptions = {"folders": {}, "pid": 0}
 _START_DEFAULTS: protocol.UserOptions = {"user": ()}
 _DEATH_NOTICE_DEFAULTS: protocol.DeathNoticeReplyOptions = {"stays": False}
 
 
 class LocalRuntime:
-    """The Runtime of this machine. It also provides the node-port proxy with listening sockets."""
+    """The Runtime of this machine. It also provides the listening sockets for Services' nodePorts and DNS."""
 
     def __init__(self, client: SpawnerClient) -> None:
         self._client = client
@@ -97,10 +101,9 @@ class LocalRuntime:
         # Whether the spawner can hide the node's files from a "confined" pod, which is one whose Kubernetes
         # namespace enforces the Pod Security level baseline or restricted.
         self._can_confine = False
-        # Whether the spawner understands mount propagation and mount options.
         self._can_propagate_mounts = False
-        # This process's /proc/PID. Through it, the spawner finds hostPath volumes in the agent's mount
-        # namespace, and watches for unmounts there. That takes root, so it is "" for other users.
+        # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
+        # this path to open hostPath volumes as the agent sees them, and to repeat the node's unmounts.
         self._agent_proc = os.path.realpath("/proc/self") if is_host_root() else ""
         # Descriptors of the spawner's root directory and mount namespace; empty if it has none of its own.
         self._root_fds: list[int] = []
@@ -156,9 +159,9 @@ class LocalRuntime:
             log.warning("the spawner is too old to be upgraded: its containers are restarted", why=error)
             await self.close(stop=True)
             return None
-        # `program` is the command line of this version's spawner, and ends with a checksum of its code.
-        # `build` is that checksum for the running spawner.
-        if build == program[-1]:
+        # `program` is the command line of this version's spawner. `build` is the running spawner's checksum.
+        new_code_checksum = program[-1]
+        if build == new_code_checksum:
             return self
         try:
             await self._client.call("renew", program=program)
@@ -224,6 +227,7 @@ class LocalRuntime:
             host_pids=spec.host_pids,
             host_ipc=spec.host_ipc,
             sysctls=dict(spec.sysctls),
+            # Whether the pod gets a network namespace of its own.
             own_network=spec.own_network,
             # With `hostUsers: false`, the file that records the pod's range of user ids. Otherwise "".
             user_ids=spec.user_ids,
@@ -268,10 +272,11 @@ class LocalRuntime:
                 agent=self._agent_proc,
                 # A running container whose PID namespace this one joins, or "".
                 beside=spec.target,
-                # What the root file system is made of: an image, or the node's files (see `contract.Root`).
+                # `base` is "image" for the image in `layers`. Its other values use the node's files instead.
                 base=spec.root.base,
                 layers=spec.root.layers,
-                # With the base "programs", the root file system has only these paths of the node.
+                # If `base` is "programs", the container sees only these paths of the node, which hold its
+                # programs and libraries.
                 shown=spec.root.shown,
                 image_volumes=spec.root.image_volumes,
                 security=_security_settings(spec.security) if spec.security is not None else None,
@@ -309,6 +314,7 @@ class LocalRuntime:
         return self._client.exits()
 
     async def set_limits(self, name: str, limits: ResourceLimits) -> None:
+        """Changes the limits of the container or pod `name`, or of all pods together if `name` is ""."""
         await self._client.call("limit", name=name, limits=_limit_values(limits))
 
     async def stats(self, pod: str = "") -> Mapping[str, ResourceUsage]:
@@ -350,6 +356,7 @@ class LocalRuntime:
                 "columns": streams.columns,
             },
         )
+        # `SpawnerClient` has added this key, with the RunningCommand.
         return reply["handle"]
 
     async def hang_up(self, command: str) -> None:
@@ -357,6 +364,7 @@ class LocalRuntime:
         await self._client.call("hang_up", command=command)
 
     async def attach(self, container: str) -> int:
+        """Returns a descriptor that writes to the container's stdin or terminal, or -1 if it has neither."""
         fds = (await self._client.call("attach", container=container))["given"]
         return fds[0] if fds else -1
 
@@ -430,14 +438,16 @@ class LocalRuntime:
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
     ) -> bool:
-        """Gives the spawner a gRPC call to send to a master if the agent dies while containers run.
+        """Gives the spawner a gRPC call to send to the control plane if the agent dies while containers run.
 
-        `call` is the call, already encoded as bytes. It makes the master wait for a new agent instead of
-        replacing the pods. `tls` has the server's name and the paths of the CA bundle, the certificate and
-        the key, or is empty for plain text.
+        The call tells the control plane to wait for a new agent instead of replacing the pods. `call` is its
+        HTTP/2 frames, since the spawner has no gRPC library. `tls` has the server's name and the paths of the
+        CA bundle, the certificate and the key, or is empty for plain text.
 
-        The spawner keeps the call open for `hold_s`, so that the master notices if the whole machine dies.
-        Returns False if the spawner is too old to keep it open.
+        The spawner keeps the call open for `hold_s`. If it breaks earlier, the control plane knows that the
+        whole machine has gone down. Returns False if the spawner is too old to keep it open.
+
+        In the spawner's protocol, this request is named "bequeath", the call "words", and the result "stays".
         """
         reply = await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
@@ -507,7 +517,7 @@ def _security_settings(security: Security) -> protocol.SecuritySettings:
         "apparmor": security.apparmor,
         # Whether a volume is mounted over the image's /etc/passwd or /etc/group.
         "hides_accounts": security.hides_accounts,
-        # Whether the capabilities are ambient.
+        # Whether the capabilities are in Linux's ambient set, so that a user other than root has them too.
         "is_ambient": security.is_ambient,
         # Whether the scheduling policy is SCHED_BATCH.
         "is_batch": security.is_batch,

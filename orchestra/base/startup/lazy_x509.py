@@ -1,7 +1,7 @@
 """Imports `cryptography.x509` without compiling the regular expressions of its parser for RFC 4514 names.
 
-They have ranges over all of Unicode, which `re` compiles slowly. That is 3 % of the API server's start-up
-time, and Orchestra never parses such a name.
+Those expressions have character classes that span all of Unicode, which `re` compiles slowly. Compiling them
+would take 3 % of the API server's start-up time, although Orchestra never parses such a name.
 """
 
 import importlib

@@ -1,4 +1,7 @@
-"""Builds objects from the flags of `run` and `create`, and parses flag values that other verbs share."""
+"""Builds objects from the flags of `orchestra run` and `orchestra create`.
+
+Other commands also use its parsers for flag values.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -32,7 +35,7 @@ def parse_key_values(text: str, what: str) -> dict[str, str]:
 
 
 def annotations(pairs: Sequence[str]) -> dict[str, str]:
-    """Parses the values of --annotations. Commas are part of a value.
+    """Parses the values of --annotations. Each is one key=value pair, and is not split at commas.
 
     Raises: UsageError.
     """

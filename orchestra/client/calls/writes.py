@@ -23,18 +23,17 @@ _OUTCOMES: dict[int, Outcome] = {
 class WriteCalls(KindCalls):
     """A base class of Client. Objects are protobuf messages, or manifests as dictionaries.
 
-    A custom object can also be a ParsedObject, a wrapper of its JSON with a protobuf `metadata` attribute.
-    The methods return an object of the type that was passed, which the type variable ObjectOrAnyT expresses.
+    A custom resource has no protobuf message. It can also be passed as a ParsedObject, which holds its JSON
+    content and its `metadata`. If `obj` is a message or a ParsedObject, the result has the same type
+    (ObjectOrAnyT). Requests and responses wrap the object in an "envelope": the message `api.Object`, which
+    can hold any kind.
 
-    Requests and responses carry the object in an "envelope", the message `api.Object`, which holds any kind.
-    `from_envelope(answer, obj)` unpacks it, as a ParsedObject if `obj` is one.
-
-    `_call`, from KindCalls, makes a gRPC call. Its first argument is given the connection to an API server
-    (`endpoint`), and returns the method to call. `write=True` forbids repeating a call that may have been
-    executed.
+    `_call`, from KindCalls, chooses an API server (`endpoint`), and makes a gRPC call to it. The lambda
+    selects the RPC, such as Create of the gRPC service `objects`. `write=True` forbids retrying a call that
+    the server may have executed.
 
     If this client has just written a CustomResourceDefinition, a write of an object of that kind waits until
-    the kind is served. `_remember_if_definition` records those definitions, and returns its argument.
+    the kind is served. `_remember_if_definition` records those definitions, and returns its first argument.
     """
 
     _field_manager: str
@@ -49,9 +48,9 @@ class WriteCalls(KindCalls):
     ) -> ObjectOrAnyT:
         """Creates an object and returns it with its defaults.
 
-        planned: only for a dry run. Admission treats these objects as existing, although they have not been
-        created yet. They may be Namespaces, ServiceAccounts, PriorityClasses, RuntimeClasses, Roles and
-        ClusterRoles.
+        planned: only for a dry run. These are objects that the caller would create first, such as the
+        Namespace of `obj`, and admission treats them as if they existed. They may be Namespaces,
+        ServiceAccounts, PriorityClasses, RuntimeClasses, Roles and ClusterRoles.
         Raises: AlreadyExists, Invalid.
         """
         request = api.CreateRequest(
@@ -63,7 +62,7 @@ class WriteCalls(KindCalls):
         answer = await self._call(
             lambda endpoint: endpoint.objects.Create, request, write=True, timeout=timeout
         )
-        return self._remember_if_definition(from_envelope(answer, obj), dry_run)
+        return self._remember_if_definition(from_envelope(answer, like=obj), dry_run)
 
     async def update(
         self,
@@ -87,7 +86,7 @@ class WriteCalls(KindCalls):
         answer = await self._call(
             lambda endpoint: endpoint.objects.Update, request, write=True, timeout=timeout
         )
-        return self._remember_if_definition(from_envelope(answer, obj), dry_run)
+        return self._remember_if_definition(from_envelope(answer, like=obj), dry_run)
 
     async def apply(
         self,
@@ -113,7 +112,7 @@ class WriteCalls(KindCalls):
         outcome = _OUTCOMES.get(answer.outcome)
         if outcome is None:
             raise InternalError("the response to an apply has no outcome")
-        return self._remember_if_definition(from_envelope(answer.object, obj), dry_run), outcome
+        return self._remember_if_definition(from_envelope(answer.object, like=obj), dry_run), outcome
 
     async def _to_envelope_when_served(self, obj: ApiObject | Mapping[str, Any]) -> api.Object:
         """Wraps an object for a request. For a custom resource, waits until a just written CRD is served."""
@@ -135,7 +134,7 @@ class WriteCalls(KindCalls):
     ) -> ObjectOrAnyT:
         """Creates or changes an object, as `kubectl apply --server-side` does.
 
-        manifest: the fields that the manager wants to own, as a message or in the JSON form. Those that it
+        manifest: the fields that the field manager wants to own, as a message or a dictionary. Those that it
         applied before and now leaves out are removed, unless another manager owns them too.
         force: takes over fields from other managers. field_manager: overrides the client's field manager.
         planned: as for `create`.
@@ -158,8 +157,8 @@ class WriteCalls(KindCalls):
             group, _, version = manifest["apiVersion"].partition("/")
             kind_arguments: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
         else:
-            # These look up the built-in kind by its name, and build the request's field that identifies it.
             kind = kind_of_argument(manifest["kind"])
+            # The request identifies a built-in kind by its number in the enum `api.Kind`.
             kind_arguments = kind_fields(kind)
             namespace = namespace if kind.namespaced else ""
         request = api.PatchRequest(
@@ -177,4 +176,4 @@ class WriteCalls(KindCalls):
         answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        return self._remember_if_definition(from_envelope(answer, original), dry_run)
+        return self._remember_if_definition(from_envelope(answer, like=original), dry_run)

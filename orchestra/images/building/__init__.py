@@ -1,5 +1,6 @@
-"""Builds images from folders, wheels and binaries, and copies images between registries and archives.
+"""Builds container images, and copies them between registries and tar archives.
 
-`orchestra push` and the commands for image archives use it. Start reading at `build.py`. `images.py` defines
-how the modules of this package represent an image in memory.
+An image is built from a folder, a Python wheel or an executable. `orchestra push`, `orchestra image save` and
+`orchestra image load` use this package. Start reading at `build.py`. `images.py` defines how the modules of
+this package represent an image in memory.
 """

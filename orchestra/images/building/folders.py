@@ -17,8 +17,8 @@ from orchestra.images.building.images import BuildError
 from orchestra.images.building.text_files import lines_of
 
 FILES_MAX: Final = 200_000
-# These are left out without any rule: version control, secrets, and what Python and editors leave behind. Vim
-# creates a file named 4913 before it saves.
+# These names are left out even if no ignore file lists them: version control, secrets, and what Python and
+# editors leave behind. Vim creates a file named 4913 before it saves.
 IGNORED_BY_DEFAULT: Final = re.compile(
     r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__|Thumbs\.db"
     r"|.*~|\..*\.sw[a-px]|\.#.*|#.*#|4913|.*___jb_(tmp|old)___"
@@ -57,20 +57,20 @@ def entries_of(
     docker_ignores = [DockerIgnore(folder / name) for name in present]
     uses_gitignore = ignores and ".dockerignore" not in present
     found = []
-    # The folders to visit, each as (path prefix, .gitignore rules from the innermost outwards, forced).
-    # `forced` is True if everything below the folder is ignored, and False if the folder was explicitly
-    # included. If it is None, the rules decide.
+    # The folders to visit, each as (path prefix, .gitignore rules from the innermost outwards, inherited).
+    # `inherited` is the default for the folder's entries: True to ignore them, False to include them (at or
+    # below a folder in `included`), or None to let the ignore files decide.
     waiting: list[tuple[str, list[_Rules], bool | None]] = [("", [], None)]
     while waiting:
-        prefix, rules, forced = waiting.pop()
+        prefix, rules, inherited = waiting.pop()
         gitignore = folder / prefix / ".gitignore"
         if uses_gitignore and os.path.lexists(gitignore):
             rules = [_rules(gitignore, prefix), *rules]
         for each in list(os.scandir(folder / prefix)):
             path = prefix + each.name
             is_folder = each.is_dir(follow_symlinks=False)
-            # True means ignored, False included, and None that Docker's ignore files decide.
-            verdict = forced
+            # True means ignore, False include, and None that there is no decision yet.
+            verdict = inherited
             if path in wanted:
                 verdict = False
             elif ignores and _is_ignored_by_default(each):
@@ -81,7 +81,8 @@ def entries_of(
             ignored = verdict or bool(ignoring)
             if not ignored and (is_folder or each.is_symlink() or each.is_file()):
                 found.append(FileEntry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
-            # `looks_inside` means that a `!` exception in that ignore file can match below an ignored folder.
+            # A folder that Docker's ignore files exclude is still visited if each of those files has an
+            # exception such as `!build/app` (`looks_inside`), which could include a path in the folder again.
             if is_folder and not verdict and all(docker.looks_inside for docker in ignoring):
                 waiting.append((f"{path}/", rules, verdict))
             elif is_folder and any(other.startswith(f"{path}/") for other in wanted):
@@ -100,7 +101,7 @@ def executable_entry(name: str, source: Path) -> FileEntry:
 
 
 def _is_ignored_by_default(entry: os.DirEntry[str]) -> bool:
-    """Returns whether a file or a folder is left out without any rule. Virtual environments are, too."""
+    """Returns whether an entry matches IGNORED_BY_DEFAULT, or is a Python or conda virtual environment."""
     marks = ("pyvenv.cfg", "conda-meta") if entry.is_dir(follow_symlinks=False) else ()
     return bool(IGNORED_BY_DEFAULT.fullmatch(entry.name)) or any(
         os.path.exists(f"{entry.path}/{each}") for each in marks
@@ -118,4 +119,5 @@ def _rules(file: Path, prefix: str) -> _Rules:
         spec = GitIgnoreSpec.from_lines(lines_of(file))
     except (ValueError, re.error) as error:
         raise BuildError(f"{file}: {error}") from None
+    # pathspec's `include` is True if the path is ignored, and False if a `!` pattern matches it.
     return lambda path: spec.check_file(path.removeprefix(prefix)).include

@@ -45,9 +45,12 @@ _ERROR_BODY_BYTES_MAX: Final = 1 << 16
 class RegistrySession:
     """Sends authenticated HTTP requests to one endpoint.
 
-    Credentials go only to the endpoint, to its subdomains if they ask for them, and to the token server in
-    their WWW-Authenticate header. Any other server that a redirect leads to gets at most an anonymous token.
-    Server errors are retried only with `is_last`, which means that the caller has no other endpoint to try.
+    A server that wants a login responds with 401, and may name a token server in WWW-Authenticate. If the 401
+    is from the endpoint's host or a subdomain, the user's credentials go to that server or its token server.
+    Any other server that a redirect leads to gets at most an anonymous token.
+
+    `is_last` means that the caller has no other endpoint, such as a further mirror, to try after this one.
+    Only then is a request retried after a server error (5xx) or a dropped connection.
     """
 
     def __init__(self, endpoint: RegistryEndpoint, *, is_last: bool = False) -> None:
@@ -115,12 +118,13 @@ class RegistrySession:
         first = url
         may_log_in = True
         while True:
-            sent = "" if scope is None else self._authorizations.get((_origin(url), scope), "")
-            secret = {"Authorization": sent} if sent else {}
+            authorization = "" if scope is None else self._authorizations.get((_origin(url), scope), "")
+            login_header = {"Authorization": authorization} if authorization else {}
             try:
-                response = await self._send(method, url, {**headers, **secret}, body)
+                response = await self._send(method, url, {**headers, **login_header}, body)
             except aiohttp.ClientConnectionError as error:
-                # HUNG_UP is a pseudo HTTP status for "closed without a response". None means no retry.
+                # `pause_s` takes an HTTP status, and returns the seconds to wait, or None for no retry.
+                # HUNG_UP is passed instead of a status if the server has closed the connection.
                 pause_s = retries.pause_s(HUNG_UP) if _has_hung_up(error) else None
                 if pause_s is None:
                     raise
@@ -134,7 +138,7 @@ class RegistrySession:
                 # The token may have expired meanwhile.
                 may_log_in = True
             elif response.status == 401 and scope is not None and may_log_in:
-                await self._authorize(response, scope, sent)
+                await self._authorize(response, scope, sent=authorization)
                 may_log_in = False
             elif response.status in _REDIRECTS and "Location" in response.headers and self.endpoint.redirects:
                 redirects += 1
@@ -215,7 +219,7 @@ class RegistrySession:
         refusal = await _error_of(response)
         key = (_origin(response.url), scope)
         async with self._logging_in:
-            # A concurrent request may have logged in already. The masters' registry has no login.
+            # A concurrent request may have logged in already. No login is attempted inside the cluster.
             if self._authorizations.get(key, "") == sent and not self.endpoint.in_cluster:
                 self._authorizations[key] = await self._log_in(response, scope)
         if not self._authorizations.get(key):
@@ -330,8 +334,8 @@ def _context(tls: Tls, verifies: bool) -> ssl.SSLContext:
     context = client_context.__wrapped__(tls)
     context.set_alpn_protocols(["http/1.1"])
     if tls.authorities and not tls.server_name:
-        # A registry with a private certificate authority may keep its blobs in a public object store. The
-        # masters' registry, for which `server_name` is set, is verified against `tls.authorities` alone.
+        # Trust the system's CAs too: a registry with a private CA may redirect downloads to a public service
+        # such as S3. `server_name` is set for the cluster's built-in registry, which needs only its own CA.
         context.load_default_certs()
     if not verifies:
         context.check_hostname = False

@@ -4,8 +4,8 @@ The control plane runs only at the leader, the one elected master. An agent is t
 the kubelet, and its session is its connection to the leader. Insight is the service that computes the data of
 the dashboard and of the diagnostic command `orchestra doctor`.
 
-This module imports about a quarter of a master's code. `splitting.load_runner` loads it in a thread, so the
-API answers meanwhile, and a process that only serves the API never loads it.
+This module imports about a quarter of a master's code. It is therefore imported in a background thread, while
+the API already answers requests, and a process that only serves the API never imports it.
 """
 
 from functools import partial
@@ -35,8 +35,8 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     settings = parts.live.value
 
     def lead(tasks: Supervisor, recorder: Recorder) -> None:
-        # Starts the store's leader-only tasks, such as scheduled backups. `server.backups` gives those access
-        # to the data outside the store: the built-in registry's images, and the files in PersistentVolumes.
+        # Starts the store's leader-only tasks, such as scheduled backups. A backup also includes the built-in
+        # registry's images and the files in PersistentVolumes, which it reads through `server.backups`.
         backend.lead(tasks, recorder, server.backups)
         # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
@@ -47,24 +47,29 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         masters = _insight_masters(backend, settings)
 
         async def run_insight() -> None:
-            # The agents' sessions, the index of pods by selector, and the state of HTTP routing (the "edge").
             sources = InsightSources(
-                plane.hub, plane.controllers.context.selections, lambda: plane.edge_loader.edge
+                # The server of the agents' sessions.
+                hub=plane.hub,
+                # An index of the pods that each label selector matches.
+                selections=plane.controllers.context.selections,
+                # The route table of the Ingress and Gateway controllers, once those have started.
+                edge=lambda: plane.edge_loader.edge,
             )
-            # `server.usage` serves the resource usage of nodes and pods. A sample of that usage is
-            # added to `history` every `history_seconds`.
+            # `server.usage` serves the resource usage of nodes and pods.
             insight = InsightLeader(parts.objects, sources, server.insight.history, masters, server.usage)
+            # While this master leads, `insight` answers the requests to the Insight service, and adds a
+            # sample of the usage to `history` every `history_seconds`.
             await server.insight.lead(insight, settings.history_seconds)
 
         tasks.start("insight", run_insight)
 
     return LeaderRunner(
-        backend.election,
-        parts.objects,
-        server,
-        settings.name,
-        SystemClock(),
-        _controller_settings(settings),
+        election=backend.election,
+        objects=parts.objects,
+        agents=server,
+        name=settings.name,
+        clock=SystemClock(),
+        settings=_controller_settings(settings),
         masters=backend.addresses,
         # Returns the addresses behind the Service `kubernetes`.
         api_endpoints=MasterEndpoints(
@@ -72,6 +77,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
             # The cluster's pod and Service address ranges.
             parts.network,
             lambda: settings.api_address(parts.port) or f":{parts.port}",
+            # Whether the user has set this master's address with --advertise.
             is_advertised=bool(settings.advertise),
         ),
         # Signs approved CertificateSigningRequests. `backend.gate` authenticates and authorizes the calls to
@@ -79,16 +85,16 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         authority=MasterAuthority(backend.gate.credential_cache),
         leader_tasks=lead,
         cluster=backend.cluster_id,
-        # Returns True if all masters were stopped gracefully and none has led since. Nodes that have not
-        # reconnected then do not count as crashed. The runner calls it each time this master is elected. The
-        # lambda is needed because the master's start-up code sets `parts.consume_planned_stop` later.
+        # Returns True only in the first term of leadership after a graceful stop of all masters. A node that
+        # has not reconnected yet is then assumed to be shut down, not crashed. The lambda defers the lookup,
+        # because the master's start-up code assigns `parts.consume_planned_stop` later.
         consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
         maintenance=maintain,
         # While this master does not lead, it copies the leader's history of resource usage.
-        standby=partial(server.insight.follow, backend.election.changed),
+        standby=partial(server.insight.follow, leader_changed=backend.election.changed),
         # The members of the masters' Raft group, or None on etcd.
         members=backend.members,
-        # Sets whether this master's caches are still being filled. A Raft election then prefers the others.
+        # A master is "cold" until its informers have synced. The election prefers masters that are not.
         set_cold=backend.set_cold,
     )
 
@@ -96,6 +102,8 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
 def _controller_settings(settings: MasterSettings) -> ControllerSettings:
     return ControllerSettings(
         node_eviction_grace_ms=settings.node_eviction_grace_ms,
+        # How long an agent that reaches no master keeps running the pods that must never have two copies.
+        # No Lease object is involved.
         node_lease_ms=settings.node_lease_ms,
         # Maintains the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
         default_objects=True,
@@ -104,7 +112,7 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
 
 
 def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> MastersInfo:
-    """Returns what the Insight service needs to know about the masters: their members and backups."""
+    """Returns this master's name, and functions for the Raft members and the time of the last backup."""
     members = backend.members
 
     async def last_backup() -> int:

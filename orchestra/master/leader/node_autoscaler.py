@@ -1,4 +1,4 @@
-"""Creates the node autoscaler, which adds and removes nodes by calling the user's provider program.
+"""Creates the node autoscaler, which runs a program of the administrator's to add and remove machines.
 
 `maintenance.py` loads this module only if the master (the control plane server) has the flag --node-provider.
 """
@@ -18,7 +18,7 @@ _ROLE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.i
 def create_node_autoscaler(
     backend: StoreBackend, settings: NodeAutoscalerSettings, plane: ControlPlane
 ) -> NodeAutoscaler:
-    """Returns the node autoscaler for one period in which this master is the one that runs the controllers.
+    """Returns a new node autoscaler. It is called each time this master is elected to run the controllers.
 
     `backend` is the cluster's store, which knows the names and API addresses of all masters. `plane` holds
     this master's controllers and its scheduler.
@@ -38,6 +38,7 @@ def create_node_autoscaler(
     # `shapes` are the types of machine that the program can create. `idle_seconds` is how long a node has to
     # be unneeded before it is drained.
     provider = Provider(run, settings.shapes, settings.idle_seconds, settings.timeout_seconds)
-    # `context` has what all controllers share, such as the object store and the informers. `space` tracks
-    # each node's free disk space, which decides whether a pod's new volumes fit on that node.
-    return NodeAutoscaler(plane.controllers.context, plane.scheduler.space, provider, is_master)
+    # Orchestra provisions volumes on the nodes' own disks, so the scheduler tracks their free space.
+    free_disk_space = plane.scheduler.space
+    # `context` has what all controllers share, such as the object store and the informers.
+    return NodeAutoscaler(plane.controllers.context, free_disk_space, provider, is_master)

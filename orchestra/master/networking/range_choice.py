@@ -1,8 +1,9 @@
 """Chooses the pod and Service address ranges of a new cluster, and checks flags against a running cluster.
 
-These functions do no I/O; `cluster_ranges.py` calls them. A range that no flag sets is the first candidate
-that overlaps nothing on the machine. If no flag sets the pod range, it also gets a growth limit: the wider
-range into which it may expand when the cluster has more nodes than fit.
+These functions do no I/O; `cluster_ranges.py` calls them. The flags are those of the master (the control
+plane server). A range that no flag sets is the first candidate that overlaps none of the machine's networks.
+If no flag sets the pod range, it also gets a growth limit: the wider range into which Orchestra may expand it
+when there are no subnets left for new nodes.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,7 +17,8 @@ from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 # The flags for the two kinds of range. They also identify the kind in the functions below.
 _PODS = "--pod-cidr"
 _SERVICES = "--service-cidr"
-# The prefixes to which a default pod range may grow, by IP version: room for 16,384 and 65,536 nodes.
+# The shortest prefix length to which a default pod range may grow, by IP version. An IPv4 /10 holds 16,384
+# node subnets of /24, and an IPv6 /48 holds 65,536 of /64.
 _WIDEST = {4: 10, 6: 48}
 # A default pod range is preferred if it can grow to this many addresses, which are enough for 8,192 nodes.
 _PREFERRED_GROWTH_ADDRESSES = 1 << 21
@@ -69,8 +71,8 @@ def choose(
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
-    # The networks into which a pod range must never grow. They exclude the "agent routes", which go through
-    # a device that Orchestra's node daemon (the agent) has created for its pods.
+    # The networks into which a pod range must never grow. An "agent route" is no obstacle: it leads to
+    # Orchestra's own pods, through a network interface that the node agent (the kubelet) has created.
     obstacles = [*(route.network for route in routes if not route.is_agent_route), *own]
     pods = requested.pods or tuple(
         _first_free_range(_PODS, each, used, notes, obstacles) for each in versions
@@ -85,7 +87,7 @@ def choose(
 
 def _growth_limit(block: Network, obstacles: Sequence[Network]) -> Network:
     """Returns the widest private range around a pod range that overlaps none of the `obstacles`."""
-    # The private block 172.16.0.0/12 is narrower than the usual limit.
+    # A range in 172.16.0.0/12 must not grow beyond /12, since the addresses around that block are public.
     widest = 12 if block[0].packed[0] == 172 else _WIDEST[block.version]
     while block.prefixlen > widest and not any(map(block.supernet().overlaps, obstacles)):
         block = block.supernet()
@@ -104,8 +106,8 @@ def _first_free_range(
         return (each for each in _candidates(flag, version) if not any(map(each.overlaps, used)))
 
     default = next(_candidates(flag, version))
-    # Only candidates in 10.0.0.0/8 are preferred for their room to grow, since VPNs and container engines use
-    # the addresses of the candidates 172.x and 100.x.
+    # For pods, first look for a candidate in 10.0.0.0/8 with room to grow. The candidates 172.x and 100.x are
+    # a last resort even if they have more room, since VPNs and container engines use those addresses.
     in_10_block = (each for each in free() if each[0].packed[0] == 10)
     with_room = (
         each

@@ -3,10 +3,12 @@
 An Endpoints object lists all addresses behind a Service. It is the predecessor of EndpointSlices. The base
 class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through the REST API. Other writes, such as
-those through Orchestra's gRPC API, just get a warning, so that manifests which the older release 0.4.0
-accepted keep working. Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text
-is valid. `errors.check` applies one to a value, and returns whether it passes.
+Some rules were not enforced by the earlier release Orchestra 0.4.0. So that its users' manifests keep
+working, violations of those rules go to `errors.lenient`. They are errors in the Kubernetes REST API, but
+only warnings in Orchestra's own gRPC API and for controllers.
+
+Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text is valid.
+`errors.check` applies one to a value, and returns whether it passes.
 """
 
 from collections.abc import Iterator, Sequence
@@ -30,7 +32,7 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by API type and field. The key "" describes the type itself.
 DOCS = {
     "Endpoints": {
         "": "The addresses behind the service of the same name. Write it by hand for a service without a "
@@ -85,6 +87,7 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
         for index, subset in enumerate(obj.subsets):
             for field in ("addresses", "notReadyAddresses"):
                 for number, address in enumerate(getattr(subset, field)):
+                    # This warns of an IPv6 address that is not in its canonical form.
                     yield from ip_warnings(address.ip, f"subsets[{index}].{field}[{number}].ip")
 
     def table_row(self, obj: core.Endpoints, now_ns: int) -> list[str]:
@@ -114,7 +117,7 @@ def _is_trivially_valid(address: core.EndpointAddress) -> bool:
     node name, an IPv4 address outside special ranges such as loopback, and no hostname.
     """
     is_plain = is_plain_ipv4_endpoint(address.ip) and not address.HasField("hostname")
-    return is_plain and not names.dns_subdomain(address.nodeName)
+    return is_plain and names.dns_subdomain(address.nodeName) is None
 
 
 def _validate_address(errors: FieldErrors, address: core.EndpointAddress, path: str) -> None:

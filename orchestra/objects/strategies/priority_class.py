@@ -11,7 +11,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import scheduling
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by API type and field. The key "" describes the type itself.
 DOCS = {
     "PriorityClass": {
         "": "The priority of pods that name the class in spec.priorityClassName. Pods with a higher "
@@ -43,7 +43,7 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
             errors.required("preemptionPolicy", "leave the field out for its default")
 
     def validate(self, errors: FieldErrors, obj: scheduling.PriorityClass) -> None:
-        # These are the built-in classes, such as system-node-critical.
+        # `system` is set only for the name of a built-in class, such as system-node-critical.
         system = priorities.SYSTEM_CLASSES.get(obj.metadata.name)
         if system is not None and (obj.value, obj.globalDefault) == (system.value, False):
             return

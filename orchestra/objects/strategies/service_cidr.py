@@ -1,7 +1,7 @@
 """The API strategy for ServiceCIDR: its rules for writes, and how it is printed.
 
 A ServiceCIDR is an address range from which Services get their cluster IPs. The base class in `strategy.py`
-documents each attribute and hook of a strategy, and that module looks up `STRATEGY`.
+documents each attribute and hook of a strategy.
 """
 
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by API type and field. The key "" describes the type itself.
 DOCS = {
     "ServiceCIDR": {
         "": "An address range from which services get their cluster IPs. The default ServiceCIDR, named "
@@ -23,10 +23,14 @@ DOCS = {
     },
     "ServiceCIDRSpec": {"": "The range.", "cidrs": "One range, or an IPv4 and an IPv6 range."},
 }
-# The default ServiceCIDR, whose name is `ranges.KUBERNETES`, holds the cluster's other network settings in
-# these annotations. Each has a parser that raises ValueError. POD_CIDRS are the ranges of pod addresses, and
-# POD_CIDR_LIMITS the wider ranges within which those may grow when they are used up. POOL is the address pool
-# for LoadBalancer Services. `ranges.split` splits a comma-separated list.
+# Unlike Kubernetes, Orchestra keeps the cluster's other network settings in annotations of the default
+# ServiceCIDR, whose name is `ranges.KUBERNETES`. This maps each annotation to a parser that raises
+# ValueError.
+#   POD_CIDRS        the ranges of pod addresses, such as 10.244.0.0/16, separated by commas
+#   POD_CIDR_LIMITS  how far Orchestra may widen a pod range that is used up, such as to 10.192.0.0/10
+#   DOMAIN           the cluster's DNS domain
+#   POOL             the address pool for LoadBalancer Services
+#   FORMER_POOL      earlier values of POOL, kept while Services still have addresses from them
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
     ranges.POD_CIDR_LIMITS: lambda text: (
@@ -63,8 +67,8 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     def prepare_update(self, new: networking.ServiceCIDR, old: networking.ServiceCIDR, now_ns: int) -> None:
         """Restores omitted annotations of the default ServiceCIDR, and records a replaced pool.
 
-        The pod ranges and the DNS domain keep their old values if the update lacks them. FORMER_POOL
-        identifies the addresses that Services still hold from an earlier load balancer pool.
+        The pod ranges and the DNS domain keep their old values if the update lacks them. If the update
+        changes POOL, the old value is appended to FORMER_POOL.
         """
         for key in (ranges.POD_CIDRS, ranges.DOMAIN):
             if old.metadata.name == ranges.KUBERNETES and key not in new.metadata.annotations:

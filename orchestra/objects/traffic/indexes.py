@@ -22,9 +22,10 @@ ALL_NAMESPACES: Final = ""
 
 
 def _requirement_buckets(namespace: str, selector: Selector) -> Iterator[list[_Bucket]]:
-    """Yields a list of buckets for each requirement of a selector that an index can use.
+    """Yields a list of buckets for each `In` or `Exists` requirement of a selector.
 
-    Labels that match the selector fall into exactly one bucket of each list.
+    For example, `app in (a, b)` yields the buckets for app=a and app=b. An object satisfies the requirement
+    if its labels put it into one of them.
     """
     for each in selector.requirements:
         if each.operator == IN:
@@ -57,7 +58,10 @@ class _BucketStore(Generic[K]):
             del self._keys[bucket]
 
     def _least_used_buckets(self, namespace: str, selector: Selector) -> list[_Bucket]:
-        """Returns the buckets of the requirement with the fewest keys, or else the namespace's own bucket."""
+        """Returns the buckets of the selector's requirement whose buckets hold the fewest keys.
+
+        Without an `In` or `Exists` requirement, it returns the bucket for any labels in the namespace.
+        """
         return min(
             _requirement_buckets(namespace, selector),
             key=lambda buckets: sum(len(self._keys.get(bucket, ())) for bucket in buckets),
@@ -74,7 +78,7 @@ class SelectorIndex(_BucketStore[K]):
         self._buckets_by_key: dict[tuple[K, str], list[_Bucket]] = {}
 
     def add(self, key: K, namespace: str, selector: Selector) -> None:
-        """Adds a selector for one namespace, or for ALL_NAMESPACES. A key may be added for several."""
+        """Adds a selector for one namespace, or for ALL_NAMESPACES. Call it again for further namespaces."""
         buckets = self._buckets_by_key[key, namespace] = self._least_used_buckets(namespace, selector)
         for bucket in buckets:
             self._put(key, bucket)

@@ -4,7 +4,7 @@ The decision depends on the number of revisions and the bytes in the history, ne
 calls `plan_compaction`, and proposes the resulting command to the log.
 
 The history has one event for each change of a key since `compact_revision`, the revision of the last
-compaction. The length of a KvStateMachine is its current number of keys.
+compaction.
 """
 
 from orchestra.base.records import dataclass
@@ -22,9 +22,9 @@ _CATCH_UP_FACTOR = 8
 class Retention:
     """How much history to keep: at least `revisions`, unless the values written in them exceed `value_bytes`.
 
-    A store with more than `baseline_keys` keys has more writers, and listing its keys takes longer. Both
-    limits then grow in proportion to the number of keys, by at most the factors `revisions_growth` and
-    `bytes_growth`.
+    In a large store, revisions accumulate faster and a client's list takes longer. The history must last from
+    the start of that list until the client begins to watch. So above `baseline_keys` keys, both limits grow
+    in proportion to the number of keys, by at most the factors `revisions_growth` and `bytes_growth`.
     """
 
     revisions: int = 10_000
@@ -45,18 +45,19 @@ def plan_compaction(machine: KvStateMachine, retention: Retention) -> Compact | 
         # The state machine refuses compactions during this alarm.
         return None
     history = machine.history
-    growth = max(len(machine) / retention.baseline_keys, 1)
+    key_count = len(machine)
+    growth = max(key_count / retention.baseline_keys, 1)
     revisions = int(retention.revisions * min(growth, retention.revisions_growth))
     value_bytes = int(retention.value_bytes * min(growth, retention.bytes_growth))
     kept_revisions = machine.revision - machine.compact_revision
     is_falling_behind = kept_revisions > 1.5 * revisions or history.value_bytes > 1.25 * value_bytes
     step = _STEP_EVENTS * _CATCH_UP_FACTOR if is_falling_behind else _STEP_EVENTS
     if kept_revisions > revisions + min(max(revisions // 10, 1), _STEP_EVENTS):
-        # The revision up to which a compaction frees `step` events.
+        # Free about `step` events at most. `revision_of` returns the revision of the n-th oldest event.
         step_end = max(history.revision_of(step), machine.compact_revision + 1)
         return Compact(min(machine.revision - revisions, step_end))
     if history.value_bytes > value_bytes:
-        # Compact until the remaining values fit into half of the limit, but drop at most `step` events.
-        revision = min(history.revision_within(value_bytes // 2, step), machine.revision)
+        # Drop the oldest events until the values of the remaining ones fit into half of the limit.
+        revision = min(history.revision_within(value_bytes // 2, dropped_max=step), machine.revision)
         return Compact(revision) if revision > machine.compact_revision else None
     return None

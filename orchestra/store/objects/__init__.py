@@ -1,9 +1,9 @@
 """Typed Kubernetes objects on top of the key-value store, with the semantics of kube-apiserver's storage.
 
-The APIs, the controllers and the scheduler read and write through `ObjectStore`; start with `store.py`. The
-package is layered: each row below imports only the rows under it.
+The API server, the controllers and the scheduler read and write through `ObjectStore`; start with `store.py`.
+The package is layered: each row below imports only the rows under it.
 
-    store.py               ObjectStore: get, list and watch. It inherits the write verbs.
+    store.py               ObjectStore: get, list and watch. It inherits its write methods from verbs/.
     verbs/                 create, update, patch, apply, delete, evict and bind
     custom/                versions and conversion of custom resources
     writes/                the steps of every write, from defaulting to the transaction
@@ -13,7 +13,7 @@ package is layered: each row below imports only the rows under it.
     the other modules      write options, user identities, the stored encoding, and access to the store
 
 A list returns an `ObjectPage`, or an `EncodedPage` if its objects are not decoded. An `ObjectWatch` delivers
-its events in batches (`ObjectBatch`), each with the events of one or more whole revisions of the store.
+its events in batches (`ObjectBatch`). The events of one transaction are never split between two batches.
 """
 
 from orchestra.store.objects.lists.lister import EncodedPage, ObjectPage

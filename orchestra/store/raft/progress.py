@@ -112,12 +112,13 @@ class Progress:
         # The index of the last entry that the follower is known to have on disk: the paper's matchIndex.
         self.match = 0
         # The next three fields are copied from the follower's last heartbeat response.
-        # The index of the follower's last entry if that is not on its disk yet, or 0. A restart loses it.
+        # The index of the follower's last entry if that is only in its memory so far, or else 0. If the
+        # follower restarts, it loses such entries.
         self.received = 0
         # Whether the follower's disk is full, or hangs.
         self.stalled = False
-        # Whether the API server that the follower is part of is still filling its caches of objects, which
-        # makes it a poor next leader.
+        # Each Raft member is part of an API server. This is whether the follower's API server is still
+        # filling its caches, so that it could not start the controllers at once if it became the leader.
         self.cold = False
         # The index of the next entry to send: the paper's nextIndex. In state REPLICATE it advances when
         # entries are sent, before they are acknowledged.
@@ -128,20 +129,20 @@ class Progress:
         self.recent_active = True
         # The value that `recent_active` had at the last quorum check, which reset it.
         self.previously_active = False
-        # Whether a probe is unanswered. No other is sent until a response or a heartbeat response arrives.
+        # Whether a probe is unanswered. No other is sent until the follower answers a probe or heartbeat.
         self.probe_sent = False
         # Whether to send an append message even without new entries, to learn what the follower has.
         self.must_send = False
-        # The commit index that the follower can learn from the last append message sent to it: the leader's
-        # commit index at that time, or the message's last log index if that is lower.
+        # The commit index that the follower can learn from the last append message sent to it. It is
+        # min(the leader's commit index, the last index that the message covers), as in the paper's Figure 2.
         self.commit_sent = 0
-        # The snapshot that is being sent. In state SNAPSHOT it is None until the code that runs Raft has
-        # provided the snapshot, by calling `RaftCore.offer_snapshot`.
+        # The snapshot that is being sent. In state SNAPSHOT it is None until the application has provided
+        # the snapshot, by calling `RaftCore.offer_snapshot`.
         self.outgoing_snapshot: OutgoingSnapshot | None = None
         # After a failed snapshot, no other is requested for this follower before this tick.
         self.snapshot_after_tick = 0
-        # How many snapshots in a row the follower has refused for lack of space. Each refusal doubles the
-        # time from a failure to `snapshot_after_tick`, up to a limit.
+        # How many snapshots in a row the follower has refused for lack of space, up to a limit. After a
+        # failed snapshot, the leader waits for 2 ** snapshot_refusals election timeouts.
         self.snapshot_refusals = 0
         # For each unanswered append message, oldest first: the index of its last entry, and its size in
         # bytes.

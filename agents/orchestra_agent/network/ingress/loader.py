@@ -1,10 +1,13 @@
 """Loads and starts the manager of the ingress proxy (HAProxy) when the node gets its first route.
 
-This is the only module of the package that an agent (the node's kubelet) without routes imports. The agent
-passes every batch of updates from the master (the control plane) through it, as an `Orders` message. "Routes"
-are the proxy's configuration, which the master derives from Ingresses and Gateway API objects: listening
-ports, host names with their rules, and certificates. `IngressManager.pieces` is the node's cache of routes.
-Its `handle` applies updates, and its `start_list` tells it that the master is about to resend all routes.
+The node agent (the kubelet) imports the rest of this package only once it needs the proxy. It passes every
+batch of updates from the master (the control plane) through this module, as an `Orders` message. Each new
+connection to the master, or "session", begins with an initial snapshot.
+
+"Routes" are the proxy's configuration, which the master derives from Ingresses and Gateway API objects. They
+arrive in "pieces": a piece is a listening port, a host name with its rules, or a certificate.
+`IngressManager.pieces` caches them. `pieces.handle` applies updates to that cache, and `pieces.start_list`
+tells it that the master is about to resend all pieces.
 """
 
 import asyncio
@@ -29,8 +32,8 @@ if TYPE_CHECKING:
 class IngressLoader:
     """Passes the master's updates on to an `IngressManager`, which it creates when it is first needed.
 
-    context: the agent's settings, the facts of its node, and its container runtime.
-    registry: iterates over the agent's pod workers. A worker runs one pod, `worker.pod`.
+    context: the agent's settings, its node's properties such as name and address, and its container runtime.
+    registry: yields a worker, as in the kubelet, for each pod on the node. `worker.pod` is the Pod.
     save_routes: stores the routes on disk, for the next start of the agent.
     outbox: the queue of reports to the master.
     scale_to_zero: the agent's component that wakes workloads which are scaled to zero.
@@ -82,8 +85,9 @@ class IngressLoader:
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Applies a batch of updates, after the agent's other components have applied it.
 
-        `pending` ends when those components have put the batch into effect. The returned task also waits for
-        the proxy, and the agent acknowledges the batch to the master when it ends. None means no wait.
+        `pending` is the task that applies the batch's changes of Services, or None. The returned task waits
+        for `pending`, and until the proxy has applied the batch. The agent acknowledges the batch to the
+        master when the returned task ends, or at once if the result is None.
         """
         if not self._is_loaded and any(order.object.HasField("route") for order in orders.orders):
             # The first access to `_manager` creates it, and sets `_is_loaded`.
@@ -95,7 +99,7 @@ class IngressLoader:
         return self._manager.handle(orders, pending) if self._is_loaded else pending
 
     async def prepare(self, pod: core.Pod) -> None:
-        """Writes HAProxy's configuration before each start of its container. Raises: OSError."""
+        """Writes the configuration for an HAProxy pod whose container is about to start. Raises: OSError."""
         await self._started.wait()
         await self._manager.prepare(pod)
 

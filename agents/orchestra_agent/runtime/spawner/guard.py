@@ -1,16 +1,15 @@
 """The guard: a shell that kills the node's containers when their parent process, the spawner, has died.
 
-Containers must not outlive the spawner, because it enforces the node's lease. The control plane renews that
-lease while it can reach the node. After it expires, the cluster may start the node's StatefulSet pods on
-another node, so the spawner kills them to keep two copies from running at once.
+Containers must not outlive the spawner. If a node is cut off from the control plane for too long, its pods
+are replaced on other nodes. Before that, the spawner kills the pods that have Orchestra's annotation
+`orchestra.dev/at-most-one`, so that two copies never run at once. A dead spawner could not do so.
 
-A container with Orchestra's pause process as PID 1 dies with the spawner, by PR_SET_PDEATHSIG. That is not
-enough where the container's own program is PID 1, because the kernel clears that setting when a process
-changes its user, as PostgreSQL does.
+PR_SET_PDEATHSIG, which signals a process when its parent dies, is not enough. The kernel clears that setting
+when a process changes its user, as PostgreSQL does.
 
-The "node tag" is a random number for the node. The spawner and its descendants inherit a "mark", a value of
-the unused resource limit RLIMIT_LOCKS that is derived from the node tag. `process_tags` finds them by it
-among the machine's processes.
+The guard recognizes the containers' processes by a "mark" that they inherit from the spawner: a value in the
+resource limit RLIMIT_LOCKS, which Linux ignores. The mark is derived from `node_tag`, a random number that
+identifies this node. `process_tags` searches the machine's processes for it.
 """
 
 # A guard that was started before an upgrade imports `sweep` from the upgraded files. So neither this module
@@ -25,7 +24,7 @@ import sys
 from orchestra_agent.runtime.spawner.linux import process_tags
 
 # The shell waits for end of file on a pipe that only the spawner has open, and then starts Python to run
-# `sweep`. Waiting in Python would take 4 MB.
+# `sweep`. A Python interpreter that waited instead would use 4 MB of memory the whole time.
 _WAIT = 'read _; exec "$@"'
 _SWEEP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
@@ -34,10 +33,7 @@ _SWEEP = (
 
 
 class GuardProcess:
-    """Manages the guard's process.
-
-    The guard inherits the spawner's mark, so `process_tags.leftovers` lists it along with the containers.
-    """
+    """Starts and stops the guard. The spawner has one instance."""
 
     def __init__(self) -> None:
         # 0 while no guard runs.

@@ -44,7 +44,8 @@ _VALUE_END: Final = {b'"': re.compile(b'"'), b"'": re.compile(b"'")}
 _UNQUOTED_VALUE_END: Final = re.compile(rb"(?=[\s>])")
 # The optional scheme and the host of a URL. Group 1 is the host with its port.
 _ORIGIN: Final = re.compile(rb"(?:[a-zA-Z][a-zA-Z0-9+.-]{0,15}:)?//([^/?#]{0,300})")
-# A marker such as "</textarea" or "-->" may be split between two chunks. None is longer than this.
+# At most this many bytes at the end of a chunk are scanned again with the next chunk, because a string such
+# as "</textarea" or "-->" may be split between the two.
 _TAIL_BYTES: Final = 12
 
 
@@ -60,7 +61,8 @@ class UrlRewriter:
         self._prefix = prefix.encode()
         self._proxy_host = proxy_host.encode()
         self._backend_hosts = [each.encode() for each in backend_hosts]
-        # This many bytes at the start of a URL suffice to rewrite it. _ORIGIN matches fewer than 320 bytes.
+        # `rewrite` needs only this many bytes from the start of a URL: its scheme and host, which _ORIGIN
+        # limits to 320 bytes, and enough of its path to compare it with the prefix.
         self.start_bytes = len(self._prefix) + 320
 
     def rewrite(self, url: bytes) -> bytes:
@@ -104,7 +106,7 @@ class HtmlRewriter:
         self._next_state = self._state
 
     def feed(self, data: bytes) -> bytes:
-        """Takes the next chunk of the page, and returns the output that is final. b"" ends the page."""
+        """Takes the next chunk of the page, and returns the bytes for the client. b"" ends the page."""
         self._buffer += data
         while self._state():
             continue

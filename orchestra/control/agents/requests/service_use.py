@@ -1,8 +1,9 @@
 """Serves a stream that keeps the pods of a scale-to-zero Service running while the stream is open.
 
-`api/requests/pod_streams.py` calls this on the leader (the master that runs the controllers), for a
-`UseRequest` of `streams_v1.proto`. A client or a master sends that request to make sure that the Service has
-pods for as long as it needs them. `ServiceUse` tells the scale-to-zero controller which Services are in use.
+Orchestra can scale an idle workload to zero replicas, and up again when its Service is used. A client or a
+master (control plane server) that connects directly to a pod bypasses the Service, so it declares the use by
+opening a stream with a `UseRequest`. `api/requests/pod_streams.py` then calls this on the master that runs
+the controllers. `ServiceUse` tells the scale-to-zero controller which Services are in use.
 """
 
 import asyncio
@@ -23,8 +24,8 @@ async def use_service(
 ) -> AsyncGenerator[bytes, None]:
     """Scales a Service's pods up from zero, and keeps them running until the caller closes the generator.
 
-    `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)` once a pod is ready, or at
-    once if the Service does not use scale-to-zero, which an annotation on its EndpointSlices tells.
+    `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)` once a pod is ready. If the
+    Service does not use scale-to-zero, it yields that at once.
 
     Raises: Unavailable when this master stops leading, which sets `use.closed`.
     """
@@ -40,7 +41,7 @@ async def use_service(
         # With `replays=False`, the handler is not called for the slices that are already cached.
         unsubscribe = slices.subscribe(slice_changed, replays=False)
         try:
-            # Nodes make new connections wait while the workload is scaled to zero, or has no ready pod yet.
+            # `are_connections_held` is true if the Service uses scale-to-zero and has no ready endpoint.
             while are_connections_held(slices.by_index(BY_SERVICE, service)) and not use.closed.is_set():
                 await first_of(changed.wait(), use.closed.wait())
                 changed.clear()

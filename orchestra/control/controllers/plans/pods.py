@@ -1,7 +1,7 @@
 """Pure helpers about pods for the workload and Job controllers.
 
 They answer whether a pod is active, ready or available, and in which order surplus pods are deleted.
-`PodActions` is the form in which a controller's plan, its pure decision function, returns changes to pods.
+Each controller has a pure function that decides what to change, and returns its pod changes as `PodActions`.
 """
 
 from collections.abc import Mapping
@@ -27,19 +27,22 @@ class PodActions:
     """The changes to make to the pods of one workload. `workloads.pod_control.PodControl` performs them."""
 
     # The pods to adopt, the pods to release, and all pods that the workload controls after that.
-    ownership: OwnershipPlan[core.Pod] = field(default_factory=lambda: OwnershipPlan((), (), ()))
+    ownership: OwnershipPlan[core.Pod] = field(
+        default_factory=lambda: OwnershipPlan(adopt=(), release=(), owned=())
+    )
     # The pods to create. Identical pods are the same message object, repeated.
     create: tuple[core.Pod, ...] = ()
     # The active pods to delete gracefully.
     delete: tuple[core.Pod, ...] = ()
     # The finished pods to delete, which need no grace period.
     remove: tuple[core.Pod, ...] = ()
-    # The pods whose Ready condition has a time in the future, due to clock skew. It is reset to the present.
+    # The pods whose Ready condition has a lastTransitionTime in the future, because it was written by a
+    # server whose clock was ahead. That time is to be set to the current time.
     reset_ready: tuple[core.Pod, ...] = ()
 
 
 def pod_from_template(owner: WorkloadObject) -> core.Pod:
-    """Builds a pod from a workload's template, controlled by the workload. The store generates its name."""
+    """Builds a pod from a workload's template, controlled by the workload. It has only a `generateName`."""
     template = owner.spec.template
     pod = core.Pod()
     pod.spec.CopyFrom(template.spec)
@@ -142,8 +145,9 @@ def deletion_rank(pod: core.Pod, neighbours: int, available: bool = True) -> tup
     The criteria, in order: not scheduled, pending, not ready, not yet `available`, lower deletion cost, more
     pods of the same workload on its node (`neighbours`), ready for a shorter time, more restarts, newer.
 
-    Source: Kubernetes' ActivePodsWithRanks, which ignores availability. It is added because a rollout assumes
-    that scaling down deletes the unavailable pods first, including those that are not past minReadySeconds.
+    Source: Kubernetes' ActivePodsWithRanks, which lacks the criterion `available`. A rollout needs it: it
+    scales down on the assumption that pods which have not been ready for minReadySeconds are deleted before
+    available ones.
     """
     since = ready_since_ns(pod)
     ready = is_ready(pod)

@@ -1,8 +1,9 @@
 """Passes reports about the use of Services to the scale-to-zero controller, on the leading master.
 
-A use *wakes* a workload that was scaled to zero, and keeps a running one from being scaled down. A node's
-agent reports a use when a client connects to the Service of a workload with zero replicas, and holds that
-connection while the workload starts. The API server reports a use when it proxies a request or a stream.
+Orchestra can scale an idle workload to zero replicas. A use of its Service *wakes* it (scales it up again),
+and keeps a running workload from being scaled down. The node agent (the kubelet) reports a use when a client
+connects to the Service of a workload with zero replicas. That client waits until a pod is ready. The API
+server reports a use when it proxies a request or a stream.
 
 The leading master is the one that runs the controllers. Its *hub* (`orchestra.control.agents.hub`) serves the
 sessions (gRPC streams) of the nodes' agents, and sends them *updates*: the changes of objects such as
@@ -22,7 +23,7 @@ from orchestra.pb import core
 
 
 class SurveyOutbox(Protocol):
-    """The queue of messages to one agent. The controller uses it to ask how long Services have been idle."""
+    """The queue of messages to one agent. A "survey" asks all agents how long Services have been idle."""
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message."""
@@ -40,15 +41,15 @@ class ServiceUse:
     """
 
     def __init__(self, scale_to_zero_index: ScaleToZeroIndex | None = None) -> None:
-        # The index of the workloads that are scaled to zero or may be, and of their Services.
+        # The index of the workloads that use scale to zero, and of their Services.
         self._scale_to_zero_index = scale_to_zero_index
         # The hub sets this event when this master stops being the leader.
         self.closed = asyncio.Event()
         # Provided by the hub. Returns, by node name, the agents that have applied their initial updates.
         self.agent_outboxes: Callable[[], Mapping[str, SurveyOutbox]] = dict
-        # Provided by the hub, which rate-limits its updates in a large cluster. Returns the longest delay
-        # that this causes, or 0 in a small cluster. The controller adds it to its timeout for the agents'
-        # reports.
+        # Provided by the hub. In a large cluster, the hub delays updates to limit their rate. This returns
+        # the longest such delay, or 0. A survey waits until the agents have applied all earlier updates, so
+        # the controller adds this delay to the survey's timeout.
         self.delay_ms: Callable[[], int] = lambda: 0
         # Provided by the controller. The hub calls it with a node's report of idle times, or with None when
         # the node's session ends.

@@ -1,12 +1,15 @@
 """Starts the ACME client (`acme_process`) as a child process, and calls its methods.
 
 `acme_orders.py` uses it on the leading master (the control plane server that runs the controllers) to order
-TLS certificates from an ACME server such as Let's Encrypt. The client is a separate process because its
-library blocks, and its memory would otherwise stay in the master.
+TLS certificates from an ACME server such as Let's Encrypt. The client is a separate process because the ACME
+library makes blocking calls, and because the library's memory is freed when that process exits.
 
 Each call is one line of JSON on the child's standard input, and its answer is one line on the child's
-standard output. The error messages continue a text such as "cannot use the authority NAME: ", so "it" in them
-is the ACME server.
+standard output.
+
+The error messages here are fragments, to which the caller adds a prefix that names the ACME server. An
+example is "cannot use the authority NAME: it has not answered within 150 s". In them, "its client" is the
+child process.
 """
 
 import asyncio

@@ -6,12 +6,12 @@ evicts the chosen pods. The command `orchestra why`, which explains why a pod is
 - A "shape" has the fields of a pod that affect scheduling.
 - A set of nodes is a bitmask, in which each node has its own `bit`.
 - The "view" is the scheduler's model of the cluster. Its `count` and a node's `count_pod` add a pod to the
-  totals (sign 1) or subtract it (sign -1). `view.without` subtracts pods during a `with` block.
+  totals (sign=1) or subtract it (sign=-1). `view.without` subtracts pods during a `with` block.
 - The "cycle" runs the scheduler's filters on the view. Its `potential_nodes` are the nodes where evicting
   pods might help. `fits_beside_pods` runs the filters for capacity, affinity and spread on one node.
-- An "exclusion" has the `nodes` that one affinity, anti-affinity or spread rule forbids for the pending pod.
-  `counter.query` is the rule's pod selector, and `counter` counts the matching pods in each topology domain.
-  `is_resolvable` is whether evicting pods may satisfy the rule.
+- An "exclusion" says which `nodes` one affinity, anti-affinity or spread rule forbids for the pending pod.
+  Such a rule selects other pods, such as those with app=web. `counter.query` is that selector, and `counter`
+  counts those pods in each topology domain. `is_resolvable` is False if no eviction can satisfy the rule.
 - A "budget" is a PodDisruptionBudget.
 - `Steps` is a generator that yields wherever its work may be paused, and `finish` runs one to its end.
 """
@@ -62,8 +62,8 @@ def make_occupant(
     pod: core.Pod, shape: PodShape, selecting: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
 ) -> Occupant:
     """Builds an Occupant. `selecting` are the budgets whose selectors match the pod."""
-    # An unhealthy pod (one that is not running and ready, or is being deleted) counts only against the
-    # budgets that would refuse its eviction.
+    # Kubernetes may let an unhealthy pod (not running and ready, or being deleted) be evicted regardless of a
+    # budget. A budget that allows this is left out, so that the eviction is no violation of it.
     counting = [
         budget
         for budget in selecting
@@ -82,7 +82,7 @@ def why_preemption_cannot_help(view: ClusterView, shape: PodShape, node: NodeVie
         return ["no pod has a lower priority"]
     emptied = node.copy()
     for each in lower:
-        emptied.count_pod(each, -1)
+        emptied.count_pod(each, sign=-1)
     return shortages(shape, emptied)
 
 
@@ -135,13 +135,14 @@ def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
 def _select_victims_on_node(
     cycle: SchedulingCycle, shape: PodShape, node: NodeView, occupants: Sequence[Occupant]
 ) -> Preemption | None:
-    """Removes all occupants in a dry run, and then reprieves as many as fit, the most important first.
+    """Finds the victims on one node, in a simulation that leaves the view unchanged.
 
-    The pending pod may have a required affinity that only some occupants satisfy. Then the occupants that
-    match all its required affinity terms are never victims. The view is unchanged afterwards.
+    It removes all occupants, and then puts back as many as still leave room for the pending pod, the most
+    important first. The rest are the victims.
     """
     view = cycle.view
-    # A term's `scope` is its label selector and its namespaces. Anti-affinity terms have a negative weight.
+    # For each required pod affinity term, the label selector and namespaces ("scope") of the pods that the
+    # pending pod must be near. Anti-affinity terms have a negative weight.
     affinity_scopes = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
     # Each rule that excludes this node must count at least one occupant, or no eviction can satisfy it.
     queries = [
@@ -152,6 +153,7 @@ def _select_victims_on_node(
     if not all(any(view.topology.matches(each.shape, query) for each in occupants) for query in queries):
         return None
     if affinity_scopes:
+        # If removing all occupants would break the pending pod's affinity, keep those that match every scope.
         with view.without((node, each.shape) for each in occupants):
             needs_occupants = any(
                 exclusion.nodes & node.bit and not exclusion.is_resolvable
@@ -167,18 +169,18 @@ def _select_victims_on_node(
         if not cycle.fits_beside_pods(shape, node):
             return None
     ranked = sorted(occupants, key=_importance_order)
-    # The pods whose eviction would violate a budget are reprieved first.
+    # The pods whose eviction would violate a budget are put back first.
     protected = _budget_violations(reversed(ranked))
     victims = []
     for each in ranked:
-        view.count(node, each.shape, -1)
+        view.count(node, each.shape, sign=-1)
     for each in sorted(ranked, key=lambda each: each.pod.metadata.uid not in protected):
-        view.count(node, each.shape, 1)
+        view.count(node, each.shape, sign=1)
         if not cycle.fits_beside_pods(shape, node):
-            view.count(node, each.shape, -1)
+            view.count(node, each.shape, sign=-1)
             victims.append(each)
     for each in victims:
-        view.count(node, each.shape, 1)
+        view.count(node, each.shape, sign=1)
     return Preemption(node.name, victims, _budget_violations(victims))
 
 

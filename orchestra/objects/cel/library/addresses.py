@@ -22,6 +22,7 @@ from orchestra.objects.cel.values import Opaque, format_for_error
 IP: Final = CelType("opaque", "net.IP")
 CIDR: Final = CelType("opaque", "net.CIDR")
 
+# Longer than any valid address, so cutting a string to this length only limits the work of parsing it.
 _LENGTH_MAX: Final = 64
 _PREFIX_LENGTH: Final = re.compile(r"0|[1-9][0-9]{0,2}")
 
@@ -106,8 +107,9 @@ def _cidr_from_string(text: str) -> Cidr:
 _cel_ip: Final = as_cel_parser(_ip_from_string)
 _cel_cidr: Final = as_cel_parser(_cidr_from_string)
 # Each entry has the CEL name, the parameter types, the result type, the implementation, and optionally a
-# function for the call's CEL cost. A "scan cost" is that of reading a string once. An implementation's first
-# argument, `run`, is the state of the evaluation.
+# function for the call's cost, which counts against the expression's cost limit. The `scan_cost` functions
+# charge 1 for every 10 characters. Each implementation first receives the state of the current evaluation
+# (`run` or `_`), and then the CEL arguments.
 OVERLOADS: Final = (
     function("ip", (STRING,), IP, _cel_ip, first_argument_scan_cost),
     function("isIP", (STRING,), BOOL, as_cel_predicate(_ip_from_string), first_argument_scan_cost),

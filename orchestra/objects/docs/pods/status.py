@@ -1,8 +1,9 @@
 """Field documentation for the nested messages of a pod's status.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. Fields that are missing here are described in `spec.py`,
-or in `objects/generic/docs.py` if they mean the same in every message, as `reason` and `message` do.
+`orchestra explain` and the OpenAPI documents show these texts. The outer keys name protobuf messages, which
+are the API's types. The inner keys name fields, and "" stands for the message itself. `spec.py` has the other
+fields of PodStatus and ContainerStatus. `objects/generic/docs.py` has the fields that mean the same in every
+message, such as `reason`.
 """
 
 from collections.abc import Mapping
@@ -122,6 +123,8 @@ POD_STATUS_DOCS: Mapping[str, Mapping[str, str]] = {
         "resourceName": "The extended resource.",
     },
     "NodeAllocatableResourceClaimStatus": {
+        # With dynamic resource allocation (DRA), a claimed device can stand for some of the node's CPU or
+        # memory. `mapping` lists those amounts.
         "": "The node resources that are allocated to a pod through one claim.",
         "containers": "The containers that use the claim.",
         "mapping": "The amounts of node resources that the allocated devices translate into.",

@@ -1,4 +1,4 @@
-"""Validates the pod annotations that Kubernetes itself interprets, for `spec.py` and `updates.py`.
+"""Validates the pod annotations that Kubernetes itself interprets.
 
 These are the mirror pod marker, the deletion cost, and the deprecated seccomp and AppArmor annotations.
 Source: Kubernetes' ValidatePodSpecificAnnotations.
@@ -43,7 +43,7 @@ def validate_pod_annotations(
             errors.invalid(item_path, value, "must be a 32bit integer")
         elif key == POD_SECCOMP or key.startswith(CONTAINER_SECCOMP_PREFIX):
             profile = (spec.securityContext if key == POD_SECCOMP else context).seccompProfile
-            # `check` records the problem that the function finds, and returns True if there is none.
+            # `check` records any message from `_seccomp_problem` as an error, and returns True without one.
             if errors.check(item_path, value, _seccomp_problem):
                 _validate_matches_field(errors, item_path, value, profile)
         elif key.startswith(APP_ARMOR_ANNOTATION_PREFIX):
