@@ -84,7 +84,7 @@ ZERO: Final = Quantity(0)
 def parse_quantity(text: str) -> Quantity:
     """Parses a quantity.
 
-    Raises: ValueError with a message for the user, also beyond LENGTH_MAX or EXPONENT_MAX.
+    Raises: ValueError, with a message for the user, if it is malformed or exceeds LENGTH_MAX or EXPONENT_MAX.
     """
     found = _GRAMMAR.fullmatch(text) if len(text) <= LENGTH_MAX else None
     if found is None:
@@ -112,8 +112,8 @@ def parse_quantity(text: str) -> Quantity:
             raise ValueError(
                 f'the quantity "{text}" is too large: its exponent may be at most {EXPONENT_MAX}'
             )
-        # With a still smaller exponent, even LENGTH_MAX digits are less than a nano-unit, and round to 1n.
-        # The lower bound thus changes no result, and avoids computing a huge power of ten.
+        # Clamp the exponent, so that `1e-999999999` does not compute a huge power of ten. The result is the
+        # same: at the clamped exponent, every amount other than 0 already rounds to one nano-unit.
         power = max(power, -2 * LENGTH_MAX)
     # The power of ten that converts `amount` to nano-units.
     shift = power + 9 - len(fraction)
@@ -171,6 +171,7 @@ def _format(nanos: int, form: str) -> str:
         return "0"
     amount = nanos
     power = -9
+    # The largest suffix, E, stands for the power 18.
     while amount % 1000 == 0 and (power < 18 or form == EXPONENT):
         amount = amount // 1000
         power = power + 3

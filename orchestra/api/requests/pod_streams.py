@@ -1,21 +1,20 @@
 """Opens the streams for logs, exec, attach and port forwarding, for both the gRPC and the REST API.
 
-Masters never connect to nodes. Each node's agent keeps one stream, its session, open to the leading master,
-whose `AgentHub` holds all sessions. To open a stream, the leader creates a relay and sends its ID through the
-session. The agent then calls back with that ID, and the relay joins that call to the client's. A follower
-forwards the whole request to the leader.
+Masters (control plane servers) never connect to nodes. Each node's agent keeps one stream, its session, open
+to the leading master, whose `AgentHub` holds all sessions. To open a stream, the leader creates a relay and
+sends its ID through the session. The agent then makes a new gRPC call with that ID, and the relay copies
+messages between that call and the client. A follower forwards the whole request to the leader.
 
 Besides exec and attach, a StreamRequest can ask for:
 
 - `port`: a connection to a pod's port, or with `port.node` to a port of that node. `port.for_master` marks a
   tunnel that a master opens for itself, to call a webhook or an aggregated API server.
 - `node_log`: the contents of a node's log folder.
-- `use`: no data, and no agent is involved. While the stream is open, `hub.service_use` counts a Service as
-  in use, so that its workload is not scaled to zero for being idle.
+- `use`: an empty stream that ends at the leader. Orchestra can scale an idle Service's workload to zero, and
+  the Service named in `use` does not count as idle while this stream is open.
 
-`Unavailable.not_done` means that the request had no effect, so that the caller may safely retry it. It is set
-if a node is Ready and lacks a session only because the leader is changing (`is_awaiting_new_leader`). For a
-master's own tunnel, it is also set if the agent is connected or is expected to reconnect within moments.
+An `Unavailable` error with `not_done` set tells the caller that the request had no effect, and may safely be
+retried. This module sets it if a Ready node's agent has yet to connect to a new leader.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -89,7 +88,7 @@ class PodStreams:
         options.container = choose_container(pod, options.container)
         _validate_log_options(options)
         if (session := hub.session(pod.spec.nodeName)) is not None:
-            # The log's timestamps come from the node's clock, so convert the times in the options to it.
+            # Log timestamps come from the node's clock. Shift `since_time` in place by that clock's offset.
             session.clock.translate_to_send(options)
 
         def make_open_message(id_: str) -> agent.MasterMessage:
@@ -137,9 +136,9 @@ class PodStreams:
                 description = complete_stream_request(request, pod)
                 node = pod.spec.nodeName
                 session = session_of_pod(hub, pod)
-                # `using_pod` keeps the pod's workload from being scaled to zero. A master's own tunnel stays
-                # open while idle, and would prevent that forever. So it is exempt, and the master opens a
-                # `use` stream for the duration of each call through the tunnel.
+                # Inside `using_pod`, the pod's workload is not scaled to zero. A master's own tunnel stays
+                # open even when idle, so it must not count as use. The master instead opens a `use` stream
+                # for the duration of each call through the tunnel.
                 if not for_master:
                     keeping_awake = hub.service_use.using_pod(pod)
             with keeping_awake:
@@ -149,7 +148,8 @@ class PodStreams:
                     async for message in outputs:
                         yield message
         except Unavailable as error:
-            # The pod keeps running while its agent restarts, so let a master retry opening its own tunnel.
+            # Pods keep running while their agent restarts. So if the agent is connected or will be shortly,
+            # tell the master that asked for the tunnel that it may retry.
             error.not_done |= for_master and hub.is_about_to_reconnect(node)
             raise
 
@@ -157,28 +157,34 @@ class PodStreams:
 def right_to_open(request: streams.StreamRequest) -> Attributes:
     """Returns the permission that the caller needs for a stream. Raises: BadRequest.
 
-    A master that serves a user's HTTP request to a `proxy` subresource may forward the stream to the leader.
-    It sets `port.proxy` to that request's verb, resource and name, which are then checked instead of
-    pods/portforward. The field is ignored for other callers, who could use it to get a raw TCP connection
-    with only the permission for, say, an HTTP GET.
+    Normally a connection to a pod's port requires pods/portforward. But a follower also opens one to serve a
+    user's HTTP request to a `proxy` subresource. It puts that request's verb, resource and name into
+    `port.proxy`, and the permission for these is required instead. `port.proxy` is ignored unless a master
+    sends it. Otherwise a user who may only send an HTTP GET could get a raw TCP connection.
     """
     port = request.port
-    # `CALLER` is a context variable, and its `actor` is the authenticated user before any impersonation. Any
-    # superuser, which is a member of the group system:masters, counts as a master here.
+    # `actor` is the authenticated sender of this request, even if it impersonates another user. Every member
+    # of the group system:masters (`is_superuser`) counts as a master here.
     is_master = CALLER.get().actor.is_superuser
     if port.for_master and not is_master:
         raise BadRequest("only a master may set for_master")
     if port.HasField("proxy") and is_master:
         return Attributes(
-            port.proxy.verb, "", port.proxy.resource, request.namespace, port.proxy.name, "proxy"
+            port.proxy.verb,
+            resource=port.proxy.resource,
+            namespace=request.namespace,
+            name=port.proxy.name,
+            subresource="proxy",
         )
     if request.HasField("node_log"):
-        return Attributes("get", "", "nodes", "", request.node_log.node, "proxy")
+        return Attributes("get", resource="nodes", name=request.node_log.node, subresource="proxy")
     if port.node:
-        return Attributes("create", "", "nodes", "", port.node, "proxy")
+        return Attributes("create", resource="nodes", name=port.node, subresource="proxy")
     subresource = _SUBRESOURCES[str(request.WhichOneof("what"))]
     pod = "" if request.HasField("use") else request.pod
-    return Attributes("create", "", "pods", request.namespace, pod, subresource)
+    return Attributes(
+        "create", resource="pods", namespace=request.namespace, name=pod, subresource=subresource
+    )
 
 
 def session_of_node(hub: "AgentHub", node: str) -> "AgentSession":

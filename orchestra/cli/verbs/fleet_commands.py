@@ -2,8 +2,8 @@
 
 A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Each host has the role "master"
 (control plane), "agent" (node), or both, and a "release" is one build of Orchestra. Each fleet's host list is
-saved on the user's computer. In a `SavedFleet`, `known` is that saved list, and `given` lists the hosts that
-this command names, either as arguments or in an "inventory" file (-f).
+saved on the user's computer. `SavedFleet.known` is that list, and is empty if the fleet was never saved
+there. `SavedFleet.given` has the hosts that the user names now, as arguments or in an "inventory" file (-f).
 
 Each command opens a `FleetOperation`, whose `remotes` are all hosts. When a step fails on a host, the error
 is recorded in the host's `failure`, and the command continues with the other, `working` hosts. It reports the
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 
 def _load_existing_fleet(session: Session) -> SavedFleet:
-    """Loads the fleet. Raises OrchestraError if the inventory of -f has none of its saved hosts."""
+    """Loads the fleet. Raises OrchestraError if -f names hosts, and none of them is in the saved list."""
     saved = load_fleet(session)
     saved.check_is_same()
     return saved
@@ -76,7 +76,7 @@ async def add(session: Session) -> int:
         raise UsageError(
             "name the new hosts of a fleet that `orchestra fleet up` has launched from this computer"
         )
-    return await _launch(session, saved, 0, are_added=True)
+    return await _launch(session, saved, masters=0, are_added=True)
 
 
 async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_added: bool = False) -> int:
@@ -92,7 +92,8 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         backup_to_restore(session) as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
-        # Read each host's node name over SSH, so that a saved host with a new address is not taken for new.
+        # A saved host's address may have changed. So read the node name that is installed on each host, and
+        # treat a host that has a saved node name as that saved host.
         await saved.recognize(fleet, are_added=are_added)
         # A bundle is a release, packed for installation on a host.
         bundles = BundleBuilder(options.release, say=fleet.print_line)
@@ -110,18 +111,18 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
         )
         await launch.install()
-        # Make the cluster the current context of this computer. `user` is the name of the cluster
-        # administrator whose token the context holds.
-        user = await saved.write_context(fleet, use=True)
+        # Write the fleet's context, and with `use` make it the current one. The context authenticates as a
+        # cluster administrator, whose name is returned.
+        admin_name = await saved.write_context(fleet, use=True)
         await _warn_of_unlisted_machines(fleet)
     context = load_config().contexts[saved.name]
-    # Rewrite the entries that kubeconfig files may still have for an earlier cluster of this fleet.
+    # If the fleet was reinstalled, kubeconfig files may still have the old cluster's credentials. Renew them.
     await renew_entries(
         KnownCluster(context.server.split(","), saved.name), credentials_of_context(context), session.warn
     )
     if len({each.installed.release for each in fleet.working}) > 1:
         session.warn("warning: the hosts run different releases: run `orchestra fleet upgrade`")
-    session.print_line(f"If this computer is lost, run on another: orchestra user revoke {user}")
+    session.print_line(f"If this computer is lost, run on another: orchestra user revoke {admin_name}")
     session.print_line(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
     session.print_line("For kubectl, helm and k9s: orchestra config kubeconfig")
     return _check_no_host_failed(fleet.remotes)
@@ -143,7 +144,7 @@ async def _warn_of_unlisted_machines(fleet: FleetOperation) -> None:
 async def _inspect_hosts(fleet: FleetOperation) -> None:
     await fleet.inspect()
     for each in fleet.working:
-        # `has_moved` means that the host no longer has the address that its master advertises.
+        # `has_moved` means that the host runs a master, and its IP address has changed since the install.
         if each.has_moved:
             each.show_note(
                 f"its address is no longer {each.installed.address}: `orchestra fleet up` fixes that"
@@ -194,8 +195,8 @@ def _health_cells(
 
 def _status_row(remote: RemoteHost, member: ListedMaster | None, node: "core.Node | None") -> list[str]:
     master, agent, is_healthy = _health_cells(member, node, remote.host.roles)
-    # The first fault that applies is shown. `fallback` is the release to roll back to. It is set only until
-    # a change to the host, such as an upgrade, has passed its health check.
+    # The first fault that applies is shown. An upgrade records the previous release as `fallback`, and clears
+    # that once the host is healthy. So a leftover `fallback` shows that a change did not finish.
     faults = {
         "unreachable": remote.failure,
         "not installed": not remote.installed.roles,
@@ -268,19 +269,21 @@ async def remove(session: Session) -> int:
             _check_no_host_failed(remotes, "if a host is gone permanently, add --force")
         # Unreachable hosts come first.
         for remote in sorted(remotes, key=lambda each: not each.failure):
-            is_away = bool(remote.failure)
-            # The removal's steps would skip a host that has failed.
+            is_unreachable = bool(remote.failure)
+            # Clear the failure, or the removal's steps would skip the host. With `is_away`, it is removed
+            # from the cluster without a drain, and Orchestra stays on its disk.
             remote.failure = ""
             work = partial(
                 removal.remove,
                 fleet.cluster,
-                is_away=is_away,
+                is_away=is_unreachable,
                 force=options.force,
                 delete_data=options.delete_data,
             )
             if not await fleet.run_on(remote, work):
                 break
             fleet.remotes.remove(remote)
+            # Update the saved host list and the context's master addresses, if this computer has them.
             if saved.known:
                 saved.save([each.host for each in fleet.remotes])
                 await saved.write_context(fleet, use=False)
@@ -296,7 +299,7 @@ async def reset(session: Session) -> int:
         hosts = ", ".join(host.target for host in saved.hosts)
         lost = "objects and volumes" if options.delete_data else "objects"
         session.warn(f'This ends the cluster "{saved.name}" on {hosts}, and deletes all its {lost}.')
-        if not is_terminal(0):
+        if not is_terminal(descriptor=0):
             raise UsageError("add --yes to go on")
         session.warn("Type its name to go on:")
         if (await in_daemon_thread(sys.stdin.readline)).strip() != saved.name:

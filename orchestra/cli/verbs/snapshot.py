@@ -80,14 +80,13 @@ COMMANDS = (
             ),
             Command(
                 "snapshot restore-volumes",
-                "Restore from a backup all volumes whose data is lost, or replace the named claims' data.",
+                "Restore the volumes of the given PersistentVolumeClaims, or else all that have lost data.",
                 "FILE|FOLDER|s3://... [CLAIM...] [--to=NODE]",
                 (
                     Flag(
-                        # A restore first deletes the pods that use the volume, and their controllers replace
-                        # them.
                         "force",
-                        "Also delete pods without a controller, which are not replaced.",
+                        "A restore deletes the pods that use the volume. Allow that even for pods that no "
+                        "controller would recreate.",
                         type="bool",
                     ),
                     Flag("to", "The node that gets the data (default: the volume's own node, if it exists)."),
@@ -124,9 +123,9 @@ COMMANDS = (
                 ),
                 """
                     orchestra snapshot save backup.snapshot
-                    # After the loss of two of three masters: save the third one's store, with the entries
-                    # that may not be committed. Of several such files, restore the one with the highest term,
-                    # and of these the one with the highest index.
+                    # After the loss of two of three masters: save the third one's store, including Raft log
+                    # entries that may be uncommitted. If you save the stores of several masters, restore the
+                    # file with the highest Raft term, and if terms are equal, the highest Raft index.
                     orchestra snapshot save backup.snapshot --data-dir /var/lib/orchestra
                     """,
                 snapshot_commands.save,

@@ -47,8 +47,8 @@ class NodeShape:
     def apply_to(self, node: core.Node) -> bool:
         """Adds this shape's missing labels and taints to a node, in place. Returns whether any were missing.
 
-        Restricted labels are left out. A node sets SHAPE_LABEL itself, and could otherwise obtain them by
-        claiming to have this shape.
+        Restricted labels are left out. A node may set SHAPE_LABEL on itself, so a compromised node could
+        otherwise get any shape's restricted labels just by naming that shape.
         """
         present = {(each.key, each.effect) for each in node.spec.taints}
         taints = [(key, value, effect) for key, value, effect in self.taints if (key, effect) not in present]
@@ -85,8 +85,8 @@ class NodeShape:
             node.metadata.labels.update(self.labels)
             for resource, quantity in self.resources.items():
                 node.status.allocatable[resource].string = quantity
-            # Orchestra's own conditions say that the node gives pods their own addresses, and that it can
-            # enforce NetworkPolicies.
+            # POD_NETWORK and POLICIES_ENFORCED are node conditions that only Orchestra has. They say that the
+            # node's pods get their own IP addresses, and that the node can enforce NetworkPolicies.
             for condition in ("Ready", POD_NETWORK, POLICIES_ENFORCED):
                 node.status.conditions.add(type=condition, status="True")
         else:
@@ -94,7 +94,7 @@ class NodeShape:
             node.status.CopyFrom(example.status)
         node.metadata.name = name
         node.metadata.labels.update({SHAPE_LABEL: self.name, _HOSTNAME: name})
-        # The provider is expected to set the shape's restricted labels on the real node.
+        # `apply_to` skips restricted labels. Assume that the provider will add them to the real Node.
         node.metadata.labels.update(self.missing_restricted_labels(node))
         self.apply_to(node)
         return node
@@ -179,7 +179,8 @@ def _parse_string_map(entry: Mapping[str, Any], key: str) -> dict[str, str]:
 
 def _checked_resources(values: dict[str, str]) -> dict[str, str]:
     for name, text in values.items():
-        if name not in _RESOURCES and not is_extended(name) and not name.startswith("hugepages-"):
+        is_extended_resource = is_extended(name)
+        if name not in _RESOURCES and not is_extended_resource and not name.startswith("hugepages-"):
             raise ValueError(f'resources: "{name}" is not {", ".join(_RESOURCES)} or a name with a domain')
         try:
             if parse_quantity(text).nanos < 0:
@@ -193,9 +194,9 @@ def _checked_resources(values: dict[str, str]) -> dict[str, str]:
 
 def _checked_labels(values: dict[str, str]) -> dict[str, str]:
     for key, value in values.items():
-        # Of the restricted labels, `self_assigned_node_label` rejects orchestra.dev/proxy and those under
-        # node-restriction.kubernetes.io. Others, such as node-role.kubernetes.io/worker, are accepted so that
-        # existing files stay valid, but `NodeShape.apply_to` does not put them on nodes.
+        # Each check returns an error message, or None. The last one rejects the keys orchestra.dev/proxy and
+        # node-restriction.kubernetes.io/*. A shape may have any other restricted label, such as
+        # node-role.kubernetes.io/worker.
         if (
             problem := names.qualified_name(key)
             or names.label_value(value)

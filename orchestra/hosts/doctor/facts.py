@@ -36,8 +36,8 @@ class DiskFacts(NamedTuple):
 class ClockOffset(NamedTuple):
     """How many seconds the examined machine's clock is ahead of the local clock.
 
-    It is a range, because the clock was read at an unknown moment while the script ran. So a slow answer
-    makes it less precise, but not wrong.
+    It is a range, because the clock was read at an unknown moment while the script ran. The longer the script
+    took, the wider the range.
     """
 
     min_seconds: float = 0.0
@@ -194,7 +194,7 @@ def _user_arch(header: str, kernel_arch: str) -> str:
 
     `uname` does not report it, because the 32-bit Raspberry Pi OS boots a 64-bit kernel.
     """
-    # e_machine is the same for all 32-bit Arm versions, and these older ones cannot run armv7l programs.
+    # e_machine is the same for all 32-bit Arm versions, and would make ARMv5 and ARMv6 look like armv7l.
     if kernel_arch.startswith(("armv5", "armv6")):
         return kernel_arch
     return _ARCHITECTURES.get("".join(header.split()[18:20]), kernel_arch)
@@ -239,7 +239,7 @@ def _disks(lines: Iterable[str]) -> Iterator[tuple[str, DiskFacts]]:
     for line in lines:
         *numbers, options, mount, folder = line.split(" ", 7)
         block_bytes, blocks, free_blocks, inodes, free_inodes = map(int, numbers)
-        # A file system without a fixed number of blocks or inodes reports none.
+        # A file system without a fixed number of blocks or inodes reports a total of 0.
         if blocks:
             # The script escapes spaces and backslashes in the mount point, as /proc/mounts does.
             mount = mount.replace(r"\040", " ").replace(r"\134", "\\")

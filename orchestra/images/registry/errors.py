@@ -7,7 +7,10 @@ from orchestra.base.errors import BadRequest
 
 
 class RegistryApiError(BadRequest):
-    """The registry rejects a request with an HTTP `status` and an `oci_code`, such as BLOB_UNKNOWN."""
+    """The registry rejects a request with an `oci_code`, such as BLOB_UNKNOWN.
+
+    `status` is the HTTP status of the response. Despite the base class, it need not be 400.
+    """
 
     def __init__(self, status: int, oci_code: str, message: str) -> None:
         super().__init__(message)

@@ -11,8 +11,8 @@ dictionary in `compression_dictionary`. Objects that were created from one templ
 caches avoid nearly all compression and decompression.
 
 In parsed form, the entries are `Entries`: a dictionary from an `Owner` (field manager, operation, subresource
-and, for an Update, API version) to a `ManagedEntry` (the owner's fields). An entry that comes unchanged from
-a pack still has its `piece`.
+and, for an Update, API version) to a `ManagedEntry` (the owner's fields). `unpacked` keeps each entry's
+compressed bytes in `ManagedEntry.piece`, so that `packed` need not compress an unchanged entry again.
 
 The pack is the last thing in the serialized ObjectMeta, which otherwise never ends with MARK. So the store
 can find the pack and expand it for a client without decoding the object.
@@ -41,7 +41,7 @@ from orchestra.objects.ownership.entries import (
 )
 from orchestra.pb import meta
 
-# No text in UTF-8 and no varint ends with this byte.
+# The last byte of a pack. Other fields of an ObjectMeta end with UTF-8 text or a varint, so never with 0xFF.
 MARK: Final = 0xFF
 # The maximum uncompressed size of an object's entries. It equals the store's limit for a whole object.
 EXPANDED_BYTES_MAX: Final = 1536 * 1024
@@ -139,10 +139,10 @@ def same_but_for_times(left: bytes, right: bytes) -> bool:
 def expanded(metadata: bytes) -> bytes:
     """Replaces the pack in a serialized ObjectMeta by normal entries. `metadata` must end with MARK."""
     size = int.from_bytes(metadata[-_TRAILER_BYTES : -len(_END)], "little")
-    head, entries = _expansions[metadata[-size:]]
-    if not metadata.endswith(head, 0, -size):
+    prefix, entries = _expansions[metadata[-size:]]
+    if not metadata.endswith(prefix, 0, -size):
         return metadata
-    return metadata[: -size - len(head)] + entries
+    return metadata[: -size - len(prefix)] + entries
 
 
 @lru_cache(maxsize=256)
@@ -158,8 +158,8 @@ def without_pack(metadata: bytes) -> bytes:
     if metadata[-1] != MARK:
         return metadata
     size = int.from_bytes(metadata[-_TRAILER_BYTES : -len(_END)], "little")
-    head = _protobuf_prefix(size)
-    return metadata[: -size - len(head)] if metadata.endswith(head, 0, -size) else metadata
+    prefix = _protobuf_prefix(size)
+    return metadata[: -size - len(prefix)] if metadata.endswith(prefix, 0, -size) else metadata
 
 
 def encoded_entries(pack: bytes) -> bytes:
@@ -188,23 +188,24 @@ def _records(pack: bytes) -> Iterator[tuple[int, bytes]]:
         yield seconds, pack[offset - size : offset]
 
 
-# The functions below fill the `Memo` caches at the end of the file. Each returns its result, and the number
-# of bytes to count for the cache entry.
+# The functions below fill the `Memo` caches at the end of the file. Each returns a pair: the value to cache,
+# and an estimate of its memory in bytes, which counts against the cache's limit.
 
 
 def _expand(pack: bytes) -> tuple[tuple[bytes, bytes], int]:
-    """Computes the protobuf bytes that precede the pack, and the serialized entries that replace both."""
-    head = _protobuf_prefix(len(pack))
+    """Returns the pack's `_protobuf_prefix`, and its entries serialized as normal managedFields."""
+    prefix = _protobuf_prefix(len(pack))
     entries = bytearray()
     try:
         for seconds, piece in _records(pack):
             entry = _inflated[piece] + _times[seconds]
             entries += _MANAGED_FIELDS_TAG + varint(len(entry)) + entry
+            # EXPANDED_BYTES_MAX does not count the times and tags that are added here, so allow twice that.
             if len(entries) > 2 * EXPANDED_BYTES_MAX:
                 raise ValueError("no pack of ours is this large")
     except _DAMAGE_ERRORS:
         entries.clear()
-    return (head, bytes(entries)), len(pack) + len(entries)
+    return (prefix, bytes(entries)), len(pack) + len(entries)
 
 
 def _serialize_time(seconds: int) -> tuple[bytes, int]:

@@ -1,8 +1,9 @@
 """Reads and writes YAML and JSON text, with error messages that name the line and the fix.
 
-Start with `documents`, which parses a file into the trees of `tree`, using `yaml_reader` or `json_reader`.
-`json_values` is a faster parser for the bodies of API requests, and `settings` reads configuration files that
-may contain secrets. `yaml_writer` and `jsonpath` produce output.
+Start with `documents.py`, which parses a file with `yaml_reader.py` or `json_reader.py`. Each document
+becomes a tree of values with line numbers, defined in `tree.py`. `json_values.py` is a faster parser for the
+bodies of API requests. `settings.py` parses configuration files, and never quotes them in error messages,
+because they may contain passwords. `yaml_writer.py` and `jsonpath.py` produce output.
 
 The package knows nothing about API objects: `objects.manifests` converts the trees to those.
 """

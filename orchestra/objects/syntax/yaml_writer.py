@@ -1,8 +1,8 @@
 """Writes YAML for `-o yaml`, REST responses and kubeconfigs, so that every common parser reads it alike.
 
 Parsers disagree about unquoted scalars: `08`, `y`, `0o644`, `1:30` and `2001-01-01` are numbers, booleans or
-dates to some of them. A string that this package's reader, PyYAML, Go's yaml.v2 and yaml.v3 (kubectl) or
-ruamel.yaml would read as something else is quoted.
+dates to some of them. A string is quoted if any of these would read it as something else: Orchestra's
+`yaml_reader`, PyYAML, Go's yaml.v2 and yaml.v3 (kubectl), or ruamel.yaml.
 
 The layout is kubectl's: sorted keys, lists at the indentation of their key, unwrapped lines, and strings of
 several lines as blocks. PyYAML's emitter cannot do that: it quotes by YAML 1.1 only, and writes any string
@@ -35,8 +35,10 @@ _NOT_PLAIN = re.compile(
     r"|[ ]\#"  # looks like a comment
     r"|[ ]\Z"
 )
-_WORDS = frozenset(("", "~", "=", "<<", "null", "true", "false", "yes", "no", "on", "off", "y", "n"))
-# Matched without underscores, which parsers ignore in numbers.
+_NON_STRING_WORDS = frozenset(
+    ("", "~", "=", "<<", "null", "true", "false", "yes", "no", "on", "off", "y", "n")
+)
+# Parsers read 1_000 as a number, so underscores are removed from a string before it is matched with this.
 _NUMBER = re.compile(
     r"[-+]|[-+]?(?:"
     r"[0-9.]+(?:e[-+]?[0-9]*)?"  # whole numbers, fractions, exponents
@@ -130,15 +132,16 @@ def _on_one_line(text: str) -> str:
     """Formats a string on one line, in quotes if some parser would otherwise read it as something else."""
     if _ESCAPE_NEEDED.search(text) or _reads_as_non_string(text):
         return '"' + _ESCAPED_IN_QUOTES.sub(_escape, text) + '"'
-    # Our reader refuses an unquoted key with an invisible character.
-    if _NOT_PLAIN.search(text) or invisible.first_anywhere(text):
+    # `yaml_reader` rejects invisible characters, such as a zero-width space, unless they are in quotes.
+    first_invisible_character = invisible.first_anywhere(text)
+    if _NOT_PLAIN.search(text) or first_invisible_character:
         return "'" + text.replace("'", "''") + "'"
     return text
 
 
 def _reads_as_non_string(text: str) -> bool:
     """Whether some parser reads the unquoted string as null, a boolean, a number, a date or a merge key."""
-    if text.lower() in _WORDS:
+    if text.lower() in _NON_STRING_WORDS:
         return True
     if text[0] != "_" and _NUMBER.fullmatch(text.replace("_", "")):
         return _ADDRESS.fullmatch(text) is None

@@ -13,9 +13,10 @@ from typing import Any, Final
 SLEEP_AFTER: Final = "orchestra.dev/sleep-after"
 # On a sleeping workload: the number of replicas with which it wakes.
 ASLEEP: Final = "orchestra.dev/asleep"
-# A temporary value of ASLEEP, which is never stored. If a user scales a sleeping workload to 0, its replicas
-# do not change, because they are 0 already. So the API server marks such a request with this value.
-# `update_sleep_state` then removes the annotation, so that connections no longer wake the workload.
+# A value of ASLEEP that means "the user has asked for 0 replicas". It is needed because scaling a sleeping
+# workload to 0 would otherwise change nothing in the object. The API server sets it on its in-memory copy,
+# and a later step of the same request removes the annotation before the object is stored. Connections then no
+# longer wake the workload.
 STAYS_DOWN: Final = "0"
 # Is "true" on each EndpointSlice of a Service whose workload may sleep, whether it sleeps now or not. Agents
 # track the traffic of such a Service, and hold its connections while it has no ready endpoint.

@@ -1,10 +1,12 @@
 """The Raft write-ahead log: a sequence of records in segment files, each durable when `append` returns.
 
 `records.py` defines the format of the files, and `store/replication/storage/journal.py` the contents of the
-records. Their indexes count records, and are not Raft's log indexes. Each `append` is one write and one sync.
+records. Each record has an index, its sequence number in this log, which is unrelated to Raft's log indexes.
+Each `append` is one write and one sync.
 
 A segment's file name is the index of its first record, in hexadecimal. That record is the segment's
-"summary": the caller encodes in it what it needs from all earlier segments, so that those can be removed.
+"summary". The caller supplies it, and repeats in it any state from earlier segments that must survive their
+removal. This module does not interpret it.
 
 A segment gets its final name only when its summary, and everything before it, is durable. So only the end of
 the last segment can have an interrupted write, which `replay` cuts off. An invalid record anywhere else is
@@ -12,6 +14,7 @@ damage, and the log refuses to open.
 
 `Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
 of its Raft group. They are in each file's header, and opening another member's file raises WrongIdentity.
+A `Damaged` error is built from a path, the byte offset of the damage, the problem, and advice for the user.
 """
 
 import errno
@@ -156,10 +159,11 @@ class Wal:
         self._identity.check(path, header, MAGIC)
         if header.first_index != int(name.removesuffix(".wal"), 16):
             raise Damaged(path, 0, "the file has been renamed", "Rename it back.")
-        # The file's header is followed by the first record. A record's fixed-size "head" has its length.
+        # The first record follows the file's header. Read its fixed-size prefix ("head") first, which says
+        # how long the rest is. `bytes_after_head` returns None for an invalid prefix.
         record_head = self._disk.read(path, HEADER_BYTES, HEAD_BYTES)
         rest = self._disk.read(path, HEADER_BYTES + HEAD_BYTES, bytes_after_head(record_head) or 0)
-        record = next(RecordReader(record_head + rest, 0, header.first_index), None)
+        record = next(RecordReader(record_head + rest, offset=0, first_index=header.first_index), None)
         if record is None or record.type != SUMMARY or record.index != header.first_index:
             raise Damaged(path, HEADER_BYTES, "the first record is not a valid segment summary", REMEDY)
         size = self._disk.size(path)
@@ -311,7 +315,7 @@ class Wal:
             segment = self._segments[0]
             try:
                 self._disk.remove(segment.path)
-                # Sync after each removal: if they became durable in another order, a crash would leave a gap.
+                # Sync after each removal. Otherwise a crash could undo only an earlier one, and leave a gap.
                 self._disk.sync_directory(self._directory)
             except OSError as error:
                 raise self._fail("removing", segment.path, error) from error

@@ -32,7 +32,7 @@ def resolve_links(
     """Resolves all symbolic links in a clean path below `root`. The resulting clean path need not exist.
 
     `root` ends with a slash. `directories` has paths that are known to be real directories, which saves
-    system calls. `count_work` is called for each link, so that the caller can limit the work.
+    system calls. `count_work` is called for each link, and may raise to stop a layer that has too many.
     Raises: LayerRejected, OSError.
     """
     for _ in range(_LINKS_MAX):

@@ -1,14 +1,15 @@
 """Reserves a node agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
 
-On a node without a pod network, the agent's proxy serves Services at addresses in this block. Several agents
-may run on one machine, so each reserves its block by binding an abstract Unix socket, which the kernel
-releases when the process ends. LOOPBACK_BLOCKS is the range of the possible numbers.
+On some nodes, pods have no IP addresses of their own, and share the node's network. There, the agent's proxy
+serves Services at addresses in this block. Several agents may run on one machine, so each reserves its block
+by binding an abstract Unix socket, which the kernel releases when the process ends. LOOPBACK_BLOCKS is the
+range of the possible numbers.
 
 While the proxy listens on a port at any address, no program can bind that port at 0.0.0.0. So before a pod
 that needs one particular port of the node starts, its agent connects to the Unix sockets of all agents on the
 machine, including its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. HOST is the
-pod's hostIP, or else the node's IP address. Each agent makes its proxy stop listening on that port, and then
-closes the connection.
+hostIP of the container's port, or else the node's IP address. Each agent makes its proxy stop listening on
+that port, and then closes the connection.
 """
 
 import asyncio
@@ -67,18 +68,18 @@ class LoopbackBlock:
                 try:
                     async with asyncio.timeout(_TIMEOUT_S):
                         port, protocol, host = (await loop.sock_recv(peer, _REQUEST_BYTES)).decode().split()
-                    place = ProxyPort(int(port), protocol, str(ip_address(host)))
+                    proxy_port = ProxyPort(int(port), protocol, str(ip_address(host)))
                 except (OSError, ValueError) as error:
                     log.warning("cannot read which port another agent needs", why=error)
                 else:
-                    await free_port(place)
+                    await free_port(proxy_port)
 
     def close(self) -> None:
         """Releases the block."""
         self._socket.close()
 
 
-async def ask_agents_to_free_port(place: ProxyPort) -> None:
+async def ask_agents_to_free_port(proxy_port: ProxyPort) -> None:
     """Asks all agents on the machine to stop listening on a port, and waits up to 2 s until they have."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + _TIMEOUT_S
@@ -87,7 +88,7 @@ async def ask_agents_to_free_port(place: ProxyPort) -> None:
             if peer.connect_ex(_socket_name(number)):
                 continue
             try:
-                peer.send(f"{place.port} {place.protocol} {place.host}".encode())
+                peer.send(f"{proxy_port.port} {proxy_port.protocol} {proxy_port.host}".encode())
                 async with asyncio.timeout_at(deadline):
                     await loop.sock_recv(peer, 1)
             except OSError as error:

@@ -1,8 +1,9 @@
-"""Delays the agent's acknowledgement of an update from the master until the ingress proxy has applied it.
+"""Delays the acknowledgement of an update from the master until the ingress proxy has applied it.
 
-A deleted pod gets SIGTERM only after every node has acknowledged the removal of its endpoint, so this delay
-prevents failed requests. It is limited, so that a hanging proxy cannot block the cluster. `manager.py` uses
-this module.
+The master (control plane) sends changes of endpoints to each node's agent, which acknowledges them. Unlike in
+Kubernetes, a deleted pod gets SIGTERM only after every node has acknowledged the removal of its endpoint. So
+this delay keeps the proxy from sending requests to a pod that is stopping. It is limited, so that a hanging
+proxy cannot block the cluster. `manager.py` uses this module.
 """
 
 import asyncio
@@ -29,10 +30,10 @@ class ProxyProgress:
         self._background_steps: set[asyncio.Task[None]] = set()
 
     def finish_in_background(self, last_step: Coroutine[Any, Any, None]) -> None:
-        """Runs a change's last step in the background, so that the next change can be applied meanwhile.
+        """Runs `last_step` as a background task, and delays acknowledgements until it ends.
 
-        That step waits until the proxy has no open request to the endpoints that the change has removed.
-        Acknowledgements are still delayed until it ends.
+        The caller passes a coroutine that waits for the proxy's open requests to removed endpoints to finish.
+        Meanwhile, the caller can already apply the next change.
         """
         _start(last_step, self._background_steps)
 
@@ -46,8 +47,9 @@ class ProxyProgress:
     def task_until_applied(self, other: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Returns a task that ends once `other` has ended and the proxy has applied all changes so far.
 
-        `other` is a task for which the same acknowledgement already has to wait, or None. The returned task
-        waits at most 2 s for the proxy. If there is no need to wait for the proxy, the result is `other`.
+        The agent acknowledges an update when the returned task ends. `other` is a task in which another part
+        of the agent is still applying that update, or None. The returned task waits at most 2 s for the
+        proxy. If there is no need to wait for the proxy, the result is `other`.
         """
         if (self._applied_changes == self.requested_changes and not self._background_steps) or self._is_slow:
             return other

@@ -9,12 +9,12 @@ The proxy also reports how long each Service has been idle.
 
 A port is represented by its `PortBalancer`, which spreads traffic over the endpoints. Its `route` has the
 Service and the endpoints' addresses, and `used_at` is the event loop time of its last traffic, or 0. Its
-`gate` holds the TCP connections, whereas datagrams are queued here. A gate has three flags, which are all set
-when the Service falls asleep, and are cleared in this order:
+`gate` holds the TCP connections, whereas datagrams are queued here. A gate has three flags:
 
-1. `is_asleep` is cleared when the Service wakes up or the port gets an endpoint.
-2. `is_shut` is cleared when an endpoint accepts connections, or at once if no connection is held.
-3. `holds` is cleared when this module calls `gate.release`. Only then is the gate open to traffic.
+- `is_asleep`: the Service sleeps and the port has no endpoint, so traffic has to wake the Service.
+- `is_shut`: the gate is asleep, or has connections waiting for a new endpoint to start listening.
+- `holds`: traffic has to wait. It is set when the Service falls asleep, and stays set until this module calls
+  `gate.release`, which it does as soon as `is_shut` is false.
 """
 
 import asyncio
@@ -83,14 +83,17 @@ class SleepingPorts:
         `sleeps` is whether the Service is scaled to zero now.
         """
         if port.gate is None:
-            opened = partial(self._release, port)
-            # The gate keeps holding a connection whose client has closed only its own direction, because that
-            # client may still want a response.
+            # The gate calls `opened` when it stops waiting for a new endpoint to listen. With
+            # `waits_for_half_closed` it keeps holding a client that has sent a FIN, which may still want a
+            # response.
             port.gate = ConnectionGate(
-                self.held_connections, "/".join(port.route.service), opened, waits_for_half_closed=True
+                self.held_connections,
+                service="/".join(port.route.service),
+                opened=partial(self._release, port),
+                waits_for_half_closed=True,
             )
         addresses = [(each.host, each.port) for each in port.route.addresses]
-        port.gate.update(sleeps and not addresses, addresses)
+        port.gate.update(is_asleep=sleeps and not addresses, endpoints=addresses)
         self._release(port)
 
     def forget(self, port: PortBalancer) -> None:
@@ -125,9 +128,8 @@ class SleepingPorts:
         idle_ms = {}
         for service in services:
             namespace, _, name = service.partition("/")
-            # `listens` is False if a pod in the node's network namespace needs this port number, so that the
-            # proxy must not bind it. Clients then bypass the proxy, which has to assume that the port is
-            # busy.
+            # `listens` is False if the proxy has closed its listening socket, because a hostNetwork pod needs
+            # the same port number. The proxy then cannot see new traffic, so it counts the port as in use.
             times = [
                 now
                 if port.open_connections or port in self._datagrams or not port.route.listens
@@ -155,6 +157,7 @@ class SleepingPorts:
             if held.queue[0].expires_at <= self._now():
                 self._take(held)
             elif port.gate is not None and port.gate.holds:
+                # Ask the master to scale up, and ask again every WAKE_REPEAT_S until the gate opens.
                 self.held_connections.wake(port.gate.service)
                 held.opened.clear()
                 with contextlib.suppress(TimeoutError):

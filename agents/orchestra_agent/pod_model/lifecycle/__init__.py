@@ -1,6 +1,7 @@
 """The state machine of a pod and its containers, with the pod's status and checkpoints. It does no I/O.
 
 Start reading at `machine.py`. Its input is events (`events.py`), each passed together with the current time.
-Its output is instructions (`instructions.py`), which the pod's worker carries out. That is the task that runs
-one pod (`pods/worker.py`). A checkpoint is the saved state, from which a restarted agent continues.
+Its output is instructions (`instructions.py`). The node agent runs one asyncio task for each pod
+(`pods/worker.py`), which carries them out. A checkpoint is the state machine's saved state, from which the
+agent continues after a restart.
 """

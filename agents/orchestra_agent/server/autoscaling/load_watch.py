@@ -21,12 +21,12 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.server.autoscaling.spikes import RISE_SPANS, SpikeDetector
 
 SAMPLE_NS: Final = NS_PER_SECOND // 2
-# The shortest window of a regular report. The report of a sharp rise covers only the rise, and may be
-# shorter.
+# The shortest window of a report that the leader gets by its regular query.
 WINDOW_NS_MIN: Final = 5 * NS_PER_SECOND
 # A container's first seconds do not count. Otherwise the work of starting new pods would call for more pods.
 WARM_UP_NS: Final = 5 * NS_PER_SECOND
-# A pod is sampled for this long after it was last followed, so that a new leader gets a full window at once.
+# A pod is still sampled for this long after it stops being followed. No pod is followed during a change of
+# leader, and without these samples the new leader would have to wait WINDOW_NS_MIN for its first report.
 LINGER_NS: Final = 30 * NS_PER_SECOND
 # Smaller increases than these never count as a sharp rise.
 _CPU_FLOOR_MILLIS: Final = 10
@@ -78,9 +78,9 @@ class _ContainerHistory:
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
         self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
-        # RISE_SPANS lists, in ascending order, for how many samples a rise can last to be detected. Enough
-        # points are kept to compute the mean over the longest such rise.
-        self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=RISE_SPANS[-1])
+        # Keep enough points for the longest rise that a SpikeDetector reports, which is this many samples.
+        longest_rise = RISE_SPANS[-1]
+        self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=longest_rise)
         # The start of the next report's window, and the start of the last report's window.
         self.next_window_start = self.last_window_start = self.cpu_points[0]
         # The duration of the sharp rise of CPU that ends with the newest sample; 0 if there is none.
@@ -99,8 +99,8 @@ class _ContainerHistory:
         # The detector gets the millicores used since the previous sample. `span` is the length of a sharp
         # rise in samples, or 0 without one.
         span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
-        # Each sample covers the interval since the previous one. A rise began partway through its first
-        # interval, which would lower the mean, so `rise_ns` leaves that interval out.
+        # A rise of 4 samples covers 4 intervals, but `rise_ns` counts only the last 3. The load may still
+        # have been low during part of the first interval, which would lower the reported mean.
         self.rise_ns = now_ns - self.cpu_points[-span].at_ns if span else 0
         memory_span = self.memory.add(sample.memory_bytes >> 10)
         return span > 0 or memory_span > 0
@@ -108,8 +108,8 @@ class _ContainerHistory:
     def start_of(self, window_ns: int) -> _CpuPoint:
         """Returns the start of a window that ends now and has about this length.
 
-        If the length is 0 or exceeds the kept samples, the window starts at the last report. If that report
-        is less than WINDOW_NS_MIN ago, the window is extended back to include that report's window too.
+        If the length is 0 or exceeds the kept samples, the window starts where the last report's window
+        ended. If that would make it shorter than WINDOW_NS_MIN, it starts where that window started.
         """
         end_ns = self.cpu_points[-1].at_ns
         if 0 < window_ns < end_ns - self.cpu_points[0].at_ns + SAMPLE_NS // 2:
@@ -146,7 +146,7 @@ class _Pod:
         self.ends_ns: int | None = None
         # Whether each running container has been sampled for a full window after its warm-up.
         self.is_measured = False
-        # Whether a leader has started following the pod again, and has not had a report since.
+        # Set if the pod is followed again before `ends_ns`, as after a change of leader. A report clears it.
         self.needs_report = False
 
     def add(self, now_ns: int, samples: Mapping[str, ContainerSample]) -> bool:

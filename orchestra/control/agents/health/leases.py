@@ -1,8 +1,9 @@
 """Renews the leases of nodes, by answering their agents' heartbeats with the message Heard.
 
-A lease here is a time-limited permission, and not a Lease object. When a node's lease expires, the node kills
-the pods of which two copies must never run at once, such as those of StatefulSets, so that they can safely be
-replaced elsewhere. The node's agent (its daemon) asks for a renewal with each heartbeat.
+A lease here is not a Lease object, but a node's time-limited permission to run certain pods: those that must
+be stopped before a replacement starts, such as a StatefulSet's. Unlike in Kubernetes, a node kills these pods
+when its lease expires, so that they can safely be replaced even if the node is unreachable. The node's agent
+(its daemon) asks for a renewal with each heartbeat.
 
 Only the leading master (control plane server) renews leases. It may have lost the leadership without
 noticing, so it first confirms with the store that it still leads.
@@ -28,15 +29,15 @@ GATHER_SECONDS: Final = 0.1
 class LeaseRenewer:
     """Answers heartbeats in batches: one confirmation serves all heartbeats that arrived before it began.
 
-    In a large cluster, agents need longer to reconnect to a new leader. So that their leases do not expire
-    meanwhile, an "extension" is added to a lease's normal duration.
+    A lease lasts for a normal duration plus an "extension". The extension depends on the cluster's size: in a
+    large cluster, agents need longer to reconnect to a new leader, and leases must not expire meanwhile.
 
     Args:
         confirm: raises an ApiError unless this master is the leader.
-        pace: returns the settings for the cluster's current size: the extension, and whether it is large.
-        extend: writes the extension, in milliseconds, to the store, so that a later leader knows how long
-            leases may last. It returns the extension to send to the agents: its argument, or a smaller one
-            that is already stored if the write fails.
+        pace: returns the wanted extension for the cluster's current size, and whether that size is large.
+        extend: records the wanted extension, in milliseconds, in the store, and returns the extension to send
+            to the agents. A later leader must know how long leases can last, so agents never get more than is
+            recorded. If the write fails, the result is therefore limited to the previously recorded value.
     """
 
     def __init__(

@@ -41,12 +41,13 @@ def verdict_from_cluster_state(
 ) -> AvailabilityVerdict | None:
     """Returns the verdict that follows from the APIService, its Service and the Service's EndpointSlices.
 
-    Returns None if these are in order, so that a discovery request to the extension API server has to decide.
+    Returns None if they show no problem. The caller then sends a discovery request to the extension server.
     """
     if not api.spec.HasField("service"):
         # An APIService without a Service is "local": the API server serves it itself.
         return AvailabilityVerdict(True, *LOCAL_REASON_AND_MESSAGE)
-    # The masters (Orchestra's API servers) serve some group versions themselves, whatever an APIService says.
+    # Unlike in Kubernetes, an APIService cannot redirect a built-in API, such as apps/v1, to a Service. The
+    # masters (Orchestra's API servers) always serve those themselves.
     if is_built_in(api.metadata.name):
         return AvailabilityVerdict(
             False, "BuiltIn", "the masters serve this API themselves, and pass no request on"

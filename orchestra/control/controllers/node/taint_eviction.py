@@ -1,9 +1,10 @@
 """The taint eviction controller: deletes the pods of nodes that are lost, tainted or shutting down.
 
 A node is *lost* while its agent (the node daemon, like the kubelet) is disconnected. When many nodes are lost
-together, they are also *cut off*: the EndpointSlice controller treats their pods as not ready, whatever the
-pods' statuses say. This controller then makes fewer writes. It records one Event for the node instead of one
-for each pod, and sets Ready to False only on the pods that it does not delete.
+together, updating the status of all their pods would take too long. Orchestra then puts these nodes into an
+in-memory set, `CutOffNodes`, and the EndpointSlice controller treats all pods of such a *cut off* node as not
+ready. For a cut off node, this controller records one Event instead of one for each evicted pod. It sets the
+Ready condition to False only on the pods that it does not delete.
 
 The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes. It also computes
 each node's `NodePlan`: the pods to `evict` now, the pods to mark as `unready`, and the node's new Ready
@@ -39,7 +40,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra.store.events import Recorder
 
-# How often to check again a pod that is kept because the webhook that it serves would block its replacement.
+# How often to reconsider the eviction of an admission webhook's pod, after `reconcile` has postponed it.
 _WEBHOOK_POD_RECHECK_NS = 2 * NS_PER_SECOND
 _EVICTION_REASON = "TaintManagerEviction"
 
@@ -47,8 +48,8 @@ _EVICTION_REASON = "TaintManagerEviction"
 class EvictionsReconciler:
     """Evicts the pods that a node's plan lists. The keys are node names.
 
-    `plan` computes a node's plan again. While the key was in the queue, more nodes may have been lost, and
-    evictions are slowed down when many are.
+    `plan` returns a node's observed state and its plan, given its name. It is called just before evicting,
+    because a plan from the time of queueing may be stale: evictions are slowed down if many nodes are lost.
     """
 
     def __init__(
@@ -86,8 +87,8 @@ class EvictionsReconciler:
             return DONE
         kept_uids: set[str] = set()
         if plan.evict and observed.agent is AgentState.LOST:
-            # Keep the last pods of a webhook that has to admit their replacements. Deleting them would block
-            # those replacements permanently, whereas a kept pod runs again if its node returns.
+            # An admission webhook that intercepts the creation of its own pods rejects them while it is down.
+            # So keep its last pods: they could never be replaced, but they run again if their node returns.
             kept_uids = await irreplaceable_pod_uids(
                 self._objects, [each.pod for each in plan.evict], self._cut_off
             )
@@ -111,7 +112,10 @@ class EvictionsReconciler:
         )
 
     async def make_unready(self, writes: OwnWrites[str], pod: core.Pod) -> None:
-        """Sets the Ready condition of a lost node's pod to False, so that it leaves its Services."""
+        """Sets the Ready condition of a lost node's pod to False, so that it leaves its Services.
+
+        `writes` makes the write. The node lifecycle controller also calls this, and passes its own instance.
+        """
         node = pod.spec.nodeName
 
         def change(live: core.Pod) -> bool:

@@ -86,9 +86,10 @@ class _Estimate:
     # The size of its value, or None if that is unknown.
     size: _Size | None = None
     # The path to the value in the schema: a variable's name, then field names or `@items`, `@indices`,
-    # `@keys` and `@values`. As in Kubernetes, every path is resolved as if its variable were `self`.
+    # `@keys` and `@values`. As in Kubernetes, the variable's name is ignored when a size is looked up: the
+    # fields are always found in the schema of `self`.
     path: tuple[str, ...] = ()
-    # The sizes of the value's elements, if it derives from a literal.
+    # The sizes of the elements of a list or map that is built in the expression, as in `["a"] + ["bc"]`.
     entries: _EntrySizes | None = None
 
     @property
@@ -166,7 +167,7 @@ class _Estimator:
         parts = [self.estimate(child) for child in node.args]
         cost = sum(child.cost for child in parts)
         match node.kind:
-            # A constant with a name is a type, such as `int`, and is estimated like an identifier.
+            # The "const" with a `name` is a type's name, like `int` in `type(x) == int`. See the next case.
             case "const" if not node.name:
                 length = len(node.value) if isinstance(node.value, str | bytes) else 1
                 return _Estimate(0, _Size(length, length))
@@ -202,11 +203,13 @@ class _Estimator:
         result_estimate = self.estimate(result)
         cost = range_estimate.cost + start_estimate.cost + result_estimate.cost
         if node.value == (UNUSED_VARIABLE,):
-            # This fold does not loop. It means "let `node.name` be `start` in `result`".
+            # A fold with this placeholder as its loop variable does not loop. It only defines a variable
+            # named `node.name` with the value `start`, and then evaluates `result`.
             self._locals = outer
             if node.name == "@target":
-                # Our parser expands the macro `x.optMap(...)` to "let @target be x", and reads @target twice,
-                # at a cost of 1 each. cel-go evaluates x twice instead, so charge for that.
+                # For the macro `x.optMap(...)`, our parser stores x in the variable @target, which `result`
+                # reads twice. Kubernetes' parser inserts x itself in both places. To get the same cost, count
+                # x twice, and subtract 1 for each read of the variable.
                 cost = 2 * start_estimate.cost + result_estimate.cost - 2
             return _Estimate(cost, result_estimate.size, (), result_estimate.entries)
         entries = range_estimate.entries
@@ -222,6 +225,7 @@ class _Estimator:
         step_estimate = self.estimate(step)
         cost += range_estimate.max_size * (self.estimate(condition).cost + step_estimate.cost)
         self._locals = outer
+        # Macros such as `all` start with a constant and return a scalar. Those such as `map` build a list.
         if start.kind == "const":
             return _Estimate(cost, start_estimate.size)
         return _Estimate(cost, range_estimate.bounds, (), step_estimate.entries)
@@ -232,6 +236,7 @@ class _Estimator:
             case "_&&_" | "_||_":
                 return _Estimate(cost)
             case "_?._":
+                # The optional field selection `a.?b`.
                 return _Estimate(cost + 1)
             case "dyn":
                 return _Estimate(cost + 1, parts[0].size, (), parts[0].entries)
@@ -333,6 +338,7 @@ def _estimate_string_function(
         case "contains":
             return scan_cost * scan_cost_of(last.max_size), None
         case "matches" if overload.is_method:
+            # This is `text.matches(regex)`. The form `matches(text, regex)` has no special formula.
             return pattern_cost(first.max_size, last.max_size), None
         case "find" | "findAll":
             return pattern_cost(first.max_size, parts[1].max_size), _up_to(first.max_size)
@@ -350,7 +356,7 @@ def _estimate_string_function(
             return scan_cost_of(2 * first.max_size), _up_to(length)
         case "containsIP" | "containsCIDR":
             parse_cost = scan_cost_of(last.max_size) if overload.params[1].kind == "string" else 0
-            # Kubernetes' costs for comparing addresses of up to 16 bytes.
+            # 4 and 7 are Kubernetes' fixed costs for the comparison itself.
             return parse_cost + (4 if node.name == "containsIP" else 7), None
         case "validate":
             # Kubernetes assumes a regular expression of 128 characters, at a cost of 0.25 each.

@@ -4,8 +4,7 @@ Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFie
 
 An error in `errors.lenient` is a mistake that Orchestra 0.4.0 accepted. The REST API rejects the object for
 it, as Kubernetes does. Orchestra's own gRPC API stores the object and returns a warning, so that existing
-manifests keep working. `with_kubernetes_reason` sets the reason that REST clients get for an error, where
-Kubernetes' reason differs from ours.
+manifests keep working.
 """
 
 import re
@@ -58,8 +57,10 @@ def validate_field_ref(
         return
     # spec.host is the old name of spec.nodeName.
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
-    # Orchestra 0.4.0 also accepted VARIABLE_FIELDS in a volume's file, so that error is only lenient.
+    # A volume's file may not refer to a field such as status.podIP, but Orchestra 0.4.0 accepted that.
     field_errors = errors.lenient if field in VARIABLE_FIELDS else errors
+    # `one_of` reports an unlisted field as "Unsupported value". Kubernetes calls it an "Invalid value", so
+    # REST clients get that error type (INVALID) instead.
     field_errors.with_kubernetes_reason(INVALID).one_of(
         item_path, field, _FILE_FIELDS if in_file else VARIABLE_FIELDS
     )

@@ -65,13 +65,14 @@ async def delete_matching(
                     count += 1
                     if on_deleted is not None:
                         on_deleted(obj)
-            # `continue_` is the token for the next page, and is empty on the last page. The key is used
-            # instead of the token, so that each page is read at the store's newest revision.
+            # `continue_` is the token for the next page, and is empty on the last page. Passing it to
+            # `lister.page` would keep reading at the first page's revision. Passing the last key reads the
+            # next page at the newest revision.
             if not page.continue_:
                 return count
             after = page.kvs[-1].key
     except Unavailable as error:
-        # `not_done` promises the client that nothing was written, but earlier objects may already be deleted.
+        # `not_done` would tell the client that its request had no effect, but some objects may be gone.
         error.not_done = False
         raise
 

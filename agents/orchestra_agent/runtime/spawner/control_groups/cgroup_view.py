@@ -1,15 +1,17 @@
 """Decides what a container sees at /sys/fs/cgroup, and mounts it: its cgroup in each hierarchy.
 
 In cgroup v1 that is one directory for each hierarchy. In v2 it is the container's one cgroup, which a cgroup
-namespace also makes the root in /proc/self/cgroup. This applies only to containers whose root file system is
-an image, and not to those that use the node's file system instead. The code runs in the spawner, the process
-that starts containers for the agent (the node's daemon, like the kubelet).
+namespace also makes the root in /proc/self/cgroup. This applies only to containers that run an image.
+(Orchestra can also run a program that is installed on the node as a container.) The code runs in the spawner,
+the process that starts containers for the agent (the node's daemon, like the kubelet).
 
-Every container has a cgroup in the hierarchies that enforce limits and count usage. In the others, such as
-cpuset and name=systemd, it stays in the agent's cgroup, which saves time at each start. Two sorts of
-containers get their own "extra" cgroups there too: those that are privileged or have CAP_SYS_ADMIN, which
-could otherwise change the agent's cgroup, and "confined" ones, which must not even see it. A container is
-confined if its Kubernetes namespace enforces a level of Pod Security.
+Every container has its own cgroup in the hierarchies that enforce limits and count usage. In the remaining
+hierarchies, such as cpuset and name=systemd, it normally stays in the agent's cgroup, which saves time at
+each start. A cgroup that is created for a container in one of those is called *extra*. A container gets them:
+
+- if it is privileged or has CAP_SYS_ADMIN, because it could otherwise change the agent's cgroup;
+- if it is *confined*, which means that its Kubernetes namespace enforces the Pod Security level baseline or
+  restricted. Such a container must not see the agent's cgroup at /sys/fs/cgroup.
 
 The "node's cgroup" is the parent of all pods' cgroups. A container's `group` is the name of its cgroup below
 that one: POD/CONTAINER.
@@ -62,7 +64,8 @@ class _Hierarchy:
 class Hierarchies(StatePart):
     """All cgroup hierarchies of the machine, and the containers that have extra cgroups."""
 
-    # The attributes of a StatePart survive an upgrade of the spawner, except these, which `find` fills again.
+    # When the spawner is upgraded, it hands the attributes of each `StatePart` to its new version. Those in
+    # TRANSIENT are left out, and `find` fills them again.
     TRANSIENT = ("_all", "_shown")
 
     def __init__(self) -> None:
@@ -109,14 +112,14 @@ class Hierarchies(StatePart):
         is_privileged = security["privileged"]
         is_confined = security["confined"]
         if _may_manage(security):
-            # The container may run systemd, which mounts even the hierarchies outside `_shown`, and then
-            # manages whichever cgroup it is in. That must not be the agent's cgroup.
+            # The container may run systemd, which mounts all hierarchies itself, and changes the cgroup that
+            # it is in. So the container has to leave the agent's cgroup in every hierarchy.
             self._create_extra_groups(group, self._all)
         elif is_confined:
             self._create_extra_groups(group, self._shown)
         is_unified = any(each.is_unified for each in self._shown)
         if is_unified and is_privileged and (host_pids or _mounts_node_cgroups(config["mounts"])):
-            # Such a container manages the node, as a monitoring or network agent does, and sees all cgroups.
+            # Such a container manages the node, as a monitoring or CNI daemon does, and sees all cgroups.
             return [("", self._shown[0].mount_point, True)], False
         mounts = []
         is_in_all = group in self.in_all_hierarchies
@@ -141,7 +144,7 @@ class Hierarchies(StatePart):
                         cgroupfs.make(path)
                         _inherit_cpuset(path)
                 except OSError:
-                    # The agent may not write there, and so the container may not either.
+                    # Skip a hierarchy that is not writable: the container cannot change it either.
                     cgroupfs.remove(f"{each.node_group}/{group}", seconds=0)
 
     def join_files(self, group: str) -> Iterator[str]:
@@ -173,9 +176,10 @@ def _may_manage(security: SecuritySettings) -> bool:
 
 
 def may_share_groups(security: SecuritySettings) -> bool:
-    """Whether a container may be put into a v1 devices cgroup that other containers also use.
+    """Whether a container may share one cgroup with other containers in the `devices` hierarchy of cgroup v1.
 
-    The containers that get extra cgroups may not.
+    Sharing saves creating a cgroup at each start. A container is excluded if it could change the shared
+    cgroup's device rules, or if it is confined.
     """
     return not _may_manage(security) and not security["confined"]
 
