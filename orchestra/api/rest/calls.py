@@ -4,8 +4,9 @@
 The `RestCall` reads and decodes the request's body, and builds or streams the response. `BodyBudget` limits
 the memory that the bodies of all requests take together.
 
-A `Resource` is a kind as it is served in one API group and version, and its `stored` attribute is the kind
-under which the objects are stored. A custom kind is defined by a CustomResourceDefinition.
+A `Resource` is a kind as it is served in one API group and version. `Resource.stored` is the `Kind` in the
+store: both v1 and events.k8s.io/v1 serve the same stored Events, for example. A custom kind is defined by a
+CustomResourceDefinition.
 
 `CALLER` is a context variable. Its value has the authenticated user of the current request, and collects the
 warnings for that user. An `Attributes` is one action to authorize: a verb on a resource. A `RequestTarget` is
@@ -42,10 +43,10 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 FieldValidation = Literal["Strict", "Warn", "Ignore"]
 
-# As in Kubernetes: twice the largest object, since JSON is longer than what is stored.
+# The same limit on a request's body as in Kubernetes.
 BODY_BYTES_MAX: Final = 3 << 20
-# A body up to this size does not count against the BodyBudget. A body is decoded on the event loop if that
-# is estimated to take no longer than for a JSON string of this size, which is a few milliseconds.
+# A body up to this size does not count against the BodyBudget. It is also the limit for decoding on the event
+# loop, where it is compared with `estimate_work_bytes`: a size that is weighted by the cost of processing.
 SMALL_BODY_BYTES: Final = 16 << 10
 # The limits of the BodyBudget: for the bodies of one user, and for those of all users.
 _CALLER_BYTES_MAX: Final = 48 << 20
@@ -62,8 +63,8 @@ WRITE_TIMEOUT_SECONDS: Final = 60
 # _CHUNK_PIECES pieces. A piece is the unit that an encoder yields, usually one item of a list.
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_PIECES: Final = 128
-# On the event loop, a response is encoded in "steps". A step ends once it has this many pieces or bytes, and
-# other tasks can run only between steps.
+# Without a worker thread, the pieces are produced on the event loop, in groups ("steps") of up to this many
+# pieces or bytes. Other tasks can run only between two steps.
 _STEP_PIECES: Final = 10
 _STEP_BYTES: Final = 64 << 10
 # A longer YAML body is decoded in a thread.
@@ -153,8 +154,8 @@ class RestRoute:
     handlers: Mapping[str, Handler]
     # The apiVersion of the kind, if it is not that of the path.
     kind_api_version: str = ""
-    # The stored resource that the path names. None if nothing is stored, as for a TokenReview, and for
-    # subresources such as `pods/log`, whose responses are not the stored object.
+    # The resource whose stored objects the route reads and writes. None if nothing is stored, as for a
+    # TokenReview, and for a subresource such as `pods/log`, which does not return the Pod.
     resource: Resource | None = None
     short_names: tuple[str, ...] = ()
     # Whether requests are long-running: they have no deadline, and last until the client disconnects or loses
@@ -180,7 +181,8 @@ class RestRoute:
 
     @property
     def has_custom_objects(self) -> bool:
-        """Whether requests and responses carry custom objects. The `scale` subresource of one does not."""
+        """Whether requests and responses carry custom objects."""
+        # The `scale` subresource of a custom kind carries a built-in Scale, and so has a `kind_api_version`.
         return (
             self.resource is not None and not self.resource.stored.is_built_in and not self.kind_api_version
         )
@@ -291,16 +293,15 @@ class RestCall:
         """
         body = await self.read_body()
         resource = self.route.resource
-        # A kind's strategy has its defaults, validation and limits. The base class has the default limit.
+        # A `Strategy` subclass has the kind-specific code and limits. The base class has the default limit.
         limit = (Strategy if resource is None else strategy_of(resource.stored)).values_max
         step = partial(decode, self.media_type, body, values_max=limit)
         # YAML is slow to parse, and an alias (`*name`) can expand a few bytes into many values.
         is_slow_yaml = "yaml" in self.media_type and (b"*" in body or len(body) > _SHORT_YAML_BYTES)
-        # A resource is slow to load while its large custom schema has yet to be compiled.
+        # `is_slow_to_load` means that decoding would first have to compile a custom kind's large schema.
         is_slow = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
-        # "decoding" names the queue in which such calls wait for their turn.
         return await compute_in_thread_if(
-            is_slow or estimate_work_bytes(body) > SMALL_BODY_BYTES, step, "decoding"
+            is_slow or estimate_work_bytes(body) > SMALL_BODY_BYTES, step, queue_name="decoding"
         )
 
     async def read_object(self, options_kind: str = "CreateOptions") -> Any:
@@ -311,8 +312,8 @@ class RestCall:
         """
         type_ = self.route.type
         validation = self.field_validation(options_kind)
-        # `custom_list_kind` is set only for a custom kind. The resource is then a `CustomVersion`, which has
-        # the schema for decoding.
+        # Only the type of custom objects has a `custom_list_kind`, such as WidgetList. Their resource is of
+        # the subclass `CustomVersion`, which has their schema.
         custom_version = cast("CustomVersion", self.resource) if type_.custom_list_kind else None
         decode = partial(decode_object, type_=type_, custom_version=custom_version)
         obj, field_warnings = await self.decode_body(decode)
@@ -413,8 +414,8 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             yield b"".join(steps)
             steps = []
             size = 0
-        # Do not yield after the first step, so that a short response is never delayed. All responses share a
-        # time budget in each event loop iteration, and `yield_if_due` waits only if that budget is spent.
+        # Do not yield after the first step, so that a short response is never delayed. Later, wait for the
+        # next event loop iteration if all long responses together have used up their time in this one.
         if number:
             await yield_if_due(for_response=True)
     yield b"".join(steps)
@@ -423,5 +424,5 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
 async def _chunks_from_thread(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
     """Produces the pieces and joins them into chunks in a worker thread."""
     take = partial(next, formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES), None)
-    while (chunk := await compute_in_thread(take, "encoding")) is not None:
+    while (chunk := await compute_in_thread(take, queue_name="encoding")) is not None:
         yield chunk

@@ -1,7 +1,7 @@
 """Implements `orchestra cp`, which copies files and directories to and from containers.
 
 Like `kubectl cp`, it runs `tar` in the container through exec. The local archive code blocks, so it runs in a
-thread. An "exchange" is the client's bidirectional stream to a command in a container.
+thread. An `Exchange` is one exec call: it carries the command's input, its output and its exit code.
 
 A `Session` is one run of `orchestra cp`: its flags' values (`options`), its `arguments`, and its API client.
 """
@@ -53,7 +53,7 @@ class _CommandExited(OrchestraError):
     """The command in the container has exited before all of its input was sent."""
 
 
-def _lacks_only_owners(errors: str) -> bool:
+def _has_only_chown_errors(errors: str) -> bool:
     """Whether GNU tar's standard error shows that it unpacked all files, and only failed to set their owners.
 
     That happens if the container has no such user ID, as on a rootless node, or lacks the capability CHOWN.
@@ -101,7 +101,7 @@ class _BlockingStream:
         while await self._read_next_chunk():
             pass
         output = self.errors.decode(errors="replace").strip()
-        if self._exchange.exit_code and not _lacks_only_owners(output):
+        if self._exchange.exit_code and not _has_only_chown_errors(output):
             raise OrchestraError(
                 output or f"tar in the container ended with exit code {self._exchange.exit_code}"
             )
@@ -116,7 +116,7 @@ class _ContainerCommands:
         self._container = container
 
     def tar(self, *words: str, stdin: bool = False) -> Exchange:
-        """Runs tar. GNU tar then keeps the holes of sparse files, and writes its errors in English."""
+        """Runs tar, with variables that make GNU tar archive sparse files compactly and print English."""
         return self._exec("env", "TAR_OPTIONS=--sparse", "LC_MESSAGES=C", "tar", *words, stdin=stdin)
 
     def _exec(self, *words: str, stdin: bool = False) -> Exchange:
@@ -135,13 +135,13 @@ class _ContainerCommands:
         return self._exec("sh", "-c", 'cat > "$1"', "sh", path, stdin=True)
 
     async def real_path(self, path: str) -> str:
-        """Resolves symbolic links in the container. Every file of a ConfigMap volume is such a link."""
+        """Returns a path in the container with its symbolic links resolved, or unchanged if that fails."""
         async with self._exec("readlink", "-f", path) as command:
             result = await command.communicate()
         return path if result.exit_code else result.stdout.decode(errors="surrogateescape").removesuffix("\n")
 
     async def has_gnu_tar(self) -> bool:
-        """Whether the container has GNU tar, which alone can unpack the sparse files that we send."""
+        """Whether the container has GNU tar. Sparse files are uploaded in a sparse format only if it does."""
         async with self._exec("tar", "--version") as command:
             return b"GNU tar" in (await command.communicate()).stdout
 
@@ -195,8 +195,7 @@ async def _run_with_input(command: Exchange, write_input: Callable[[_BlockingStr
             except _CommandExited:
                 # finish() raises the error of the command.
                 pass
-            # This closes the command's standard input.
-            await exchange.end()
+            await exchange.end()  # Closes the command's standard input.
             await finishing
         finally:
             finishing.cancel()
@@ -252,10 +251,11 @@ async def _cp(session: Session) -> int:
     if remote.namespace:
         session.settings = session.settings._replace(namespace=remote.namespace)
     try:
+        # The second result would differ from the pod only if the argument could name a workload.
         pod, _ = await pod_named(session, remote.pod)
     except NotFound as error:
-        # A user who types `deploy/web:/tmp` means a workload, but `deploy` is parsed as a namespace. So the
-        # error gets an explanation if the namespace is also a name of a built-in kind.
+        # In `deploy/web:/tmp`, the user probably means the Deployment `web`, but `deploy` is parsed as a
+        # namespace. Explain that if the supposed namespace is the name or short name of a built-in kind.
         if kind_named(remote.namespace) is None:
             raise
         raise OrchestraError(
@@ -282,7 +282,7 @@ COMMANDS = (
         "Copy files and directories to and from containers.",
         "(LOCAL POD:PATH | POD:PATH LOCAL) [-c CONTAINER]",
         (
-            Flag("container", "The container's name.", "c"),
+            Flag("container", "The container's name.", short="c"),
             Flag(
                 "no-preserve", "Do not preserve owner, permissions and times in the container.", type="bool"
             ),

@@ -1,7 +1,7 @@
-"""Serves the sessions of all agents while this master is the leader, the one that runs the controllers.
+"""Serves the sessions of all node agents while this master (control plane server) is the leader.
 
-A *session* is the long-lived gRPC stream between a node's agent and the leader. `api/grpc` passes each such
-stream to `AgentHub.Session`, which takes these steps:
+The leader is the master that runs the controllers. A *session* is the long-lived gRPC stream between a node's
+agent and the leader. `api/grpc` passes each such stream to `AgentHub.Session`, which takes these steps:
 
 1. It checks the agent's Register message, and reserves the node's name.
 2. It writes the Node object, and queues the *initial snapshot*: all objects that the agent needs.
@@ -17,6 +17,13 @@ A *round* sends the collected changes of shared objects, such as Services, to al
 *drained* once no node routes new connections to it, and a *withdrawal* is the change of an EndpointSlice that
 removes it. The *pace* is the set of heartbeat and ping intervals for the cluster's current size. An agent's
 *instance* is an id that is new at each start of its process.
+
+A *lease* here is not a Lease object. It is an agent's time-limited permission to run the pods that have the
+annotation `orchestra.dev/at-most-one: "true"`, and the leader renews it by answering heartbeats. An agent
+whose lease expires stops those pods, so that a replacement on another node never runs at the same time.
+
+A node's *spawner* is the process that starts containers. It outlives the agent, and then calls the leader
+(the RPCs Vouch and Attend) to say that the pods still run.
 """
 
 import asyncio
@@ -99,8 +106,7 @@ class AgentHub:
     Args:
         master: this master's name.
         masters: returns the API addresses of all masters, which each agent is sent.
-        lease_ms: how long an agent that cannot reach a master keeps running its pods that have the annotation
-            `orchestra.dev/at-most-one: "true"`. It then stops them, so that other nodes can take over.
+        lease_ms: the normal duration of a lease.
         eviction_grace_ms: how long a lost node keeps its pods.
         service_use: receives the agents' reports on the traffic of Services that can scale to zero.
         loads: receives the CPU and memory usage of autoscaled pods.
@@ -126,8 +132,8 @@ class AgentHub:
     ) -> None:
         self.informers = informers
         self.liveness = liveness
-        # `opened_ns` is when this master began to accept agents. The timeout for an agent's first connection
-        # does not run until `start` sets it.
+        # `opened_ns` is when this master began to accept agents, which `start` sets. While it is None, no
+        # node is declared lost for not having connected yet.
         liveness.opened_ns = None
         # The wall time at which the store was last restored from a backup, or None. The control plane sets it
         # before start().
@@ -151,7 +157,7 @@ class AgentHub:
         }
         # Which masters the nodes cannot reach.
         self.reachability = MasterReachability(self._sessions, objects.rng)
-        # `last_withdrawal` rises when a pod stops being a ready endpoint. The next round is then urgent.
+        # `last_withdrawal` rises with each withdrawal. `Rounds` reads it to send withdrawals with priority.
         self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
         self.service_use.delay_ms = self.rounds.delay_ms
         self._drain_notifier: DrainNotifier = DrainNotifier(
@@ -159,19 +165,20 @@ class AgentHub:
         )
         # Sends each node its pods, and the other API objects that it needs.
         self._feed = ObjectFeed(informers, self._sessions, self.rounds, self._drain_notifier)
-        # The digests of the tags in the built-in image registry.
+        # Tells agents which image each tag in Orchestra's built-in registry currently points to.
         self.tags = TagFeed(objects.store, self.rounds)
         # The HTTP routes of Ingresses and Gateways, for the nodes' proxies.
         self.routes = RouteFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
-        # Each node's extended resources, and the folders in which StorageClasses keep their volumes.
+        # Sends each agent its node's extended resources, and the directories whose free space it must report.
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
         self._pod_cidrs = PodCidrAllocator(objects, informers)
         # Decides after a stream has broken whether the whole node is lost, or only its agent has died.
         self._crash_detector = CrashDetector(liveness, eviction_grace_ms / 1000)
         # Lengthens the leases in a large cluster, whose agents need longer to reach a new leader.
         self.lease_extension = LeaseExtension(objects, liveness, lease_ms)
-        # Before leases are renewed, `check_guards` confirms with the store that this master still leads.
+        # `check_guards` raises an error if the store shows that this master no longer leads. It is called
+        # before leases are renewed.
         self._leases = LeaseRenewer(objects.check_guards, self._welcomes.pace, self.lease_extension.grant)
         # A receipt is a hash of the resourceVersions of a node's pods. The agent gets it from the leader, and
         # presents it when it reconnects. If it still matches, the pods are not sent again.
@@ -205,6 +212,7 @@ class AgentHub:
         self.follow()
         # Called for its side effect: it passes the pace on to `liveness`.
         self._welcomes.pace()
+        # Starts to drain the pods that were already terminating.
         self._feed.start_leading()
 
     def stop(self) -> None:
@@ -257,17 +265,18 @@ class AgentHub:
         return now_ns < min(state.restarting_until_ns or 0, state.since_ns + _BACK_SOON_NS)
 
     def vouch(self, request: agent.VouchRequest) -> None:
-        """Handles the Vouch call: a node's agent has died, but its pods still run.
-
-        The caller is the node's spawner, the process that starts containers and outlives the agent.
-        """
+        """Handles a spawner's Vouch call, which says that the agent has died, but its pods still run."""
         seconds = clamp_wait_seconds(request.restart_seconds)
         log.info("agent died, its pods still run", node=request.node, restart_within_s=seconds)
         now_ns = self._objects.clock.monotonic_ns()
         self._crash_detector.spawner_vouched(request.node, request.instance, seconds, now_ns)
 
     async def attend(self, request: agent.VouchRequest) -> None:
-        """Handles the Attend call: a Vouch call that stays open, so that it breaks if the spawner dies."""
+        """Handles a spawner's Attend call, which says that the pods still run for as long as it is open.
+
+        It returns when a new agent has connected, or after a timeout. Unlike a Vouch call, it lets the leader
+        notice if the spawner dies meanwhile, because the call then breaks.
+        """
         seconds = clamp_wait_seconds(request.restart_seconds)
         await self._crash_detector.attend(request, seconds, self._objects.clock.monotonic_ns)
 
@@ -278,8 +287,7 @@ class AgentHub:
 
         `relay` is the name of the master that relays the stream, or "" if the agent is connected directly.
         """
-        # An agent that authenticates with a node certificate has only a node's rights. Other modules get this
-        # flag as `is_restricted`.
+        # Whether the agent authenticated with a node certificate. It is then restricted to a node's rights.
         has_certificate = bool(CALLER.get().user.node)
         opened = await self._open(
             await _first_message(requests), self._objects.clock.wall_ns(), has_certificate
@@ -289,13 +297,13 @@ class AgentHub:
             return
         session, register = opened
         session.relay = relay
-        # `origin()` is the connection on which this call arrived. The session keeps it in order to adjust its
-        # ping interval to the pace, unless the connection comes from a relaying master.
+        # `origin()` is the HTTP/2 connection of this call, whose keepalive pings follow the pace. A relayed
+        # call's connection leads to another master instead of the agent, so its pings are left alone.
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
                 answer = await self._begin(session, register, has_certificate)
-                # The Register message may list many pods, and this frame lives as long as the session.
+                # Frees the Register message, which may be large. This generator runs until the session ends.
                 del opened, register
                 if answer.HasField("refused"):
                     yield answer
@@ -343,10 +351,11 @@ class AgentHub:
             slot.release()
             raise
         session = self._new_session(register, clock, slot, has_certificate)
-        # Whether the agent understands updates that carry its pods' ServiceAccount tokens.
+        # `takes_tokens` says that the agent supports ServiceAccount tokens inside the updates of its pods.
         if register.takes_tokens:
             session.sign_pod_token = self.token_signer()
         self._sessions.add(session)
+        # This is repeated because the agent's previous stream may have broken during the waits above.
         self._crash_detector.agent_registered(
             session.node, session.instance, self._objects.clock.monotonic_ns()
         )
@@ -371,7 +380,8 @@ class AgentHub:
             clock,
             slot,
             Supervisor(f"session/{node}", rng=objects.rng),
-            # The bookmark says which shared objects the agent still has from an earlier session.
+            # The bookmark identifies the state of the shared objects that the agent has from an earlier
+            # session, so that it is sent only the later changes.
             Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),
             PodReportWriter(objects, self._feed.pods, node, self._writes, is_restricted=has_certificate),
             partial(NodeStatusWriter, objects, node),
@@ -423,17 +433,19 @@ class AgentHub:
         keep_pods_notice = KEEPS_PODS if keeps_pods else {}
         # After a restore, the agent may not resume from its bookmark, and is sent all shared objects.
         session.outbox.begin({**snapshot, **keep_pods_notice, **routes}, may_resume=not restore_notice)
-        self._drain_notifier.notify([(node, uid) for uid in self._drain_notifier.drains.drained_on(node)])
+        # The agent may have missed the news that some of its pods are drained.
+        drained_uids = self._drain_notifier.drains.drained_on(node)
+        self._drain_notifier.notify([(node, uid) for uid in drained_uids])
         self._loads.session_opened(node)
         # An agent that presents a receipt also sends the total number of its pods, in `pod_count`.
         log.info("agent connected", node=node, pods=register.pod_count or len(register.pods))
         return self._welcomes.first_welcome(session, is_receipt_accepted=keeps_pods)
 
     def _may_lack_pods(self, node: str) -> bool:
-        """Whether a node may lack a pod although its agent has been sent all queued updates.
+        """Whether a node may be missing one of its pods, even if its outbox is empty.
 
-        That is so while a pod is withheld until the node has its NetworkPolicies. It is also so shortly after
-        the store was restored from a backup, when agents delay starting pods with PersistentVolumeClaims.
+        There are two such cases. The leader withholds a pod until the node has the pod's NetworkPolicies. And
+        for a while after a restore from a backup, agents do not start pods with PersistentVolumeClaims.
         """
         is_restored = bool(restore_updates(self.restored_ns, self._objects.clock.wall_ns()))
         return is_restored or self._feed.policies.holds_pod_of(node)
@@ -451,8 +463,8 @@ class AgentHub:
     def _close_session(self, session: AgentSession, has_tls: bool) -> None:
         """Cleans up after a session, and decides whether its node counts as lost now or after a wait.
 
-        After a broken stream, the node's spawner has a short time to call Vouch or Attend. `has_tls` says
-        that the node connects with TLS, which lengthens that time to allow for the handshake.
+        After a broken stream, the node is lost unless its spawner calls Vouch or Attend within a short time.
+        With `has_tls` that time is longer, because the spawner's call needs a TLS handshake first.
         """
         node = session.node
         session.registration_slot.release()
@@ -461,8 +473,7 @@ class AgentHub:
         self.image_peers.forget(node)
         self.relays.fail_node(node)
         self.usage_queries.fail_node(node)
-        # A report of None means that the node's session has ended.
-        self.service_use.on_report(node, None)
+        self.service_use.on_report(node, None)  # None means that the node's session has ended.
         self._loads.session_closed(node)
         self._drain_notifier.notify(self._drain_notifier.drains.session_closed(node))
         if session.synced and not self._stopping:
@@ -471,8 +482,8 @@ class AgentHub:
                 # The agent has already opened a newer session, or the stream broke at a relaying master.
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
             elif session.attended and session.restarting_seconds is None:
-                # The agent announced no restart. `attended` means that if the agent dies, its spawner calls
-                # Vouch or Attend.
+                # The agent announced no restart, so it may have crashed. `attended` means that it promised in
+                # its Register message that its spawner would then call Vouch or Attend.
                 self._crash_detector.stream_broke(node, session.instance, now_ns, has_tls=has_tls)
             else:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)

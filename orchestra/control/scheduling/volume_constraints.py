@@ -1,11 +1,13 @@
 """Computes on which nodes a pod's PersistentVolumeClaims ("claims") allow it to run.
 
 This is the counterpart of kube-scheduler's VolumeBinding plugin. The scheduler, the node autoscaler and
-`orchestra why` use it. The "view" is the scheduler's model of nodes and pods.
+`orchestra why` (which explains an object's state) use it. The "view" is the scheduler's model of nodes and
+pods.
 
-A volume of Orchestra's built-in provisioner is a directory on one node. Its StorageClass names the parent
-directory, which is called the "folder" here. CapacityTracker (`space`) knows the free space of each folder's
-disk. A claim is "assumed" on a node if the tracker counts its size there before its volume exists.
+Unlike Kubernetes, Orchestra has a built-in provisioner, which creates each volume as a directory on one node.
+The StorageClass names the parent directory, which is called the "folder" here. CapacityTracker (`space`)
+knows the free space of each folder's disk. A claim is "assumed" on a node if the tracker counts its size
+there before its volume exists.
 """
 
 from collections.abc import Sequence
@@ -51,9 +53,8 @@ class VolumeNeeds:
 class PodClaims:
     """Computes the VolumeNeeds of pods from the volume informers and the view, and changes neither.
 
-    Without `space`, it builds a tracker from the classes, volumes and claims in `caches`. Only the nodes'
-    disk sizes then limit new volumes, unless the caller also gives that tracker the measured free space, or
-    the CSIDriver and CSIStorageCapacity objects.
+    Without `space`, it builds a tracker from the classes, volumes and claims in `caches`. That tracker starts
+    without any measurement of free disk space, and without CSIStorageCapacity objects.
     """
 
     def __init__(self, caches: VolumeCaches, view: ClusterView, space: CapacityTracker | None = None) -> None:
@@ -88,7 +89,8 @@ class PodClaims:
         """Adds the constraints of one claim to `needs`. Returns why the claim is unusable, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
-        # A generic ephemeral volume uses the claim named POD-VOLUME, but only if the pod owns that claim.
+        # The claim of a generic ephemeral volume is named POD-VOLUME. A claim with that name is "foreign" if
+        # the pod does not own it.
         if volumes.is_foreign_ephemeral_claim(claim, pod):
             return "was not created for this pod"
         volume = self._caches.volume_of(claim)
@@ -102,9 +104,9 @@ class PodClaims:
                 return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
             needs.unbound.append(claim)
         if volume is not None:
-            # A volume is held while no pod may start with it, for example while it is being erased.
-            if held := volumes.why_held(volume):
-                return f"waits: {held}"
+            # No pod may start with a volume that Orchestra is erasing, or that an annotation puts on hold.
+            if hold_reason := volumes.why_held(volume):
+                return f"waits: {hold_reason}"
             needs.nodes.append(self._nodes_of(volume, claim.metadata.name))
         return self._add_sharing(needs, claim, is_bound=volume is not None)
 
@@ -171,7 +173,9 @@ class PodClaims:
             matching_volumes,
             storage_class,
             size_bytes=volumes.storage_bytes(claim.spec.resources.requests),
+            # This is None unless the class uses the built-in provisioner, and has the space check enabled.
             folder=volumes.checked_folder(storage_class),
+            # `space_rule` reads the class's annotation orchestra.dev/space.
             reserves=volumes.space_rule(storage_class) == volumes.SPACE_RESERVED,
             assumed_node=self.space.assumed_node(claim),
             external_class=volumes.storage_class_name_of(claim) if volumes.is_external(storage_class) else "",
@@ -211,8 +215,8 @@ class _ClaimOptions:
     size_bytes: int = 0
     # The folder whose disk must have space, or None if Orchestra does not check the disk.
     folder: str | None = None
-    # If False, the claim only has to fit into the disk's free space. If True, the sum of `spec.capacity` of
-    # all volumes on the disk must also fit on it, however little data they hold.
+    # If False, the claim only has to fit into the disk's free space. If True, each existing volume also
+    # reserves its full size: on a 100 GiB disk, an empty 80 GiB volume leaves no room for a 30 GiB claim.
     reserves: bool = False
     # The node against whose space the claim is counted already, or "".
     assumed_node: str = ""

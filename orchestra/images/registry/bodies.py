@@ -1,7 +1,7 @@
-"""Streams HTTP bodies between connections and files, for the handlers of the built-in OCI image registry.
+"""Streams HTTP bodies between connections and files, for the handlers of Orchestra's OCI image registry.
 
-The registry runs in the control plane servers. A transfer holds about one chunk in memory, and is aborted
-after a minute without progress. `disk.run` runs a blocking call in a thread.
+Unlike Kubernetes, Orchestra has such a registry in its control plane. A transfer holds about one chunk in
+memory, and is aborted after a minute without progress. `disk.run` runs a blocking call in a thread.
 """
 
 import asyncio
@@ -18,6 +18,8 @@ log = get_logger("registry")
 
 API_VERSION: Final = ("docker-distribution-api-version", "registry/2.0")
 _SILENCE_SECONDS: Final = 60
+# A download is sent in chunks of this size. The client has _SILENCE_SECONDS to read each one.
+_DOWNLOAD_CHUNK_BYTES: Final = CHUNK_BYTES // 4
 _RANGE: Final = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
 
 
@@ -66,12 +68,10 @@ async def send(
         return HttpResponse(status, headers)
     with await disk.open(digest) as file:
         try:
-            # The response is streamed through `request`. `begin` sends its status and headers, and `write`
-            # sends a chunk, or fails if the client has not read it within the given seconds.
+            # The response is streamed through `request`: `begin` sends its status and headers.
             await request.begin(status, [*headers, API_VERSION])
-            step = CHUNK_BYTES // 4
-            for at in range(start, stop, step):
-                chunk = await disk.run(os.pread, file.fileno(), min(step, stop - at), at)
+            for at in range(start, stop, _DOWNLOAD_CHUNK_BYTES):
+                chunk = await disk.run(os.pread, file.fileno(), min(_DOWNLOAD_CHUNK_BYTES, stop - at), at)
                 await request.write(chunk, _SILENCE_SECONDS)
         except OSError as error:
             log.info("a download broke off", digest=digest, why=repr(error))

@@ -1,8 +1,8 @@
 """Builds the columns and cells of Kubernetes' Table (meta.k8s.io), which kubectl requests to print a list.
 
-The REST API calls this module. The values come from the kind's strategy (its module in
-`orchestra.objects.strategies`), which has the upper-case headers and the text rows that our own command line
-prints. Here they get Kubernetes' column names, order and JSON types.
+The REST API calls this module. The values come from the kind's strategy, the class that has its kind-specific
+code. A strategy provides the upper-case headers and the text rows that `orchestra get` prints. Here they get
+Kubernetes' column names, order and JSON types.
 """
 
 from functools import cache
@@ -45,13 +45,13 @@ _TYPES: Final[dict[str, dict[str, str]]] = {
     "validatingwebhookconfigurations.admissionregistration.k8s.io": {"Webhooks": "integer"},
     "volumeattachments.storage.k8s.io": {"Attached": "boolean"},
 }
-# Kubernetes' columns in its order, for the resources whose table differs in our command line.
+# Kubernetes' columns in Kubernetes' order, for the resources for which `orchestra get` prints them otherwise.
 # `*` marks the columns that only `-o wide` shows.
 _ORDERS: Final = {
     "events": "LAST SEEN,TYPE,REASON,OBJECT,SUBOBJECT*,SOURCE*,MESSAGE,FIRST SEEN*,COUNT*,NAME*",
     "serviceaccounts": "NAME,SECRETS,AGE",
 }
-# The columns that hold the object's name, and so have the format "name".
+# The columns whose definition has the format "name". "Attacher" is the CSI driver of a VolumeAttachment.
 _NAME_COLUMNS: Final = ("Name", "Attacher")
 
 

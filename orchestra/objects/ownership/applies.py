@@ -4,8 +4,9 @@
 
 - entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
 - scope: the manager, API version, subresource and time of this write;
-- form: one API version of the kind, which converts objects from and to the stored version. Its `message` is
-  its protobuf class. A `CustomVersionForm` is a version of a custom resource;
+- form: a `VersionForm`, which represents the kind in one API version, such as autoscaling/v1. It converts
+  objects from and to the stored version, and `message` is its protobuf class. A `CustomVersionForm` is the
+  form of a custom resource;
 - layout: the merge schema of a form's JSON, such as which lists are atomic and which have keys;
 - field set: a set of field paths, as in fieldsV1. `fields_of` returns those of a JSON value, `with_parents`
   adds their ancestors, and `without` removes them from a value.
@@ -91,14 +92,16 @@ def apply_configuration(
     form = scope.form
     layout = layout_in(scope.form)
     if live is not None and not entries:
-        entries = entries_after_update(scope._replace(manager=BEFORE_FIRST_APPLY), {}, None, live)
+        first_scope = scope._replace(manager=BEFORE_FIRST_APPLY)
+        entries = entries_after_update(first_scope, entries={}, old=None, new=live)
     before = _to_json(form, live)
     # The owner's API version is "", because a manager has a single Apply entry across all versions.
     owner = Owner(scope.manager, APPLY, "", scope.subresource)
     # Ignored fields are those that this request cannot write, such as the spec in a write of the status.
     declared = scope.without_ignored(fields_of(layout, config))
     value = merged(layout, before, config)
-    # The CLI `orchestra` takes over the fields that an earlier client-side apply has set.
+    # This manager is `orchestra apply --server-side`. If the object has the last-applied-configuration
+    # annotation of a client-side apply, it takes over the fields listed there, and the annotation is removed.
     if scope.manager == last_applied.ORCHESTRA and not scope.subresource:
         value, entries = last_applied.take_over_client_side_fields(form, owner, before, value, entries)
     last = entries.get(owner)
@@ -113,13 +116,15 @@ def apply_configuration(
         return changes(layout_in(other), _to_json(other, live), _to_json(other, new))
 
     # The other owners lose the fields that this write changes or removes, and the changed ones are conflicts.
-    # Each entry is compared in its own API version: `in_each_version` calls `compare` once for each version.
+    # An entry's paths are valid only in its own API version, so `compare` runs once for each such version.
     new_entries, conflicts = release_changed_fields(others, scope.in_each_version(compare))
-    # kubectl may take over the fields that its own client-side apply has set, without force.
+    # Without force, kubectl may take over the fields that still have the value from its client-side apply.
     if scope.manager == last_applied.KUBECTL and conflicts:
-        allowed = last_applied.unchanged_fields(form, before)
+        client_side_fields = last_applied.unchanged_fields(form, before)
         conflicts = {
-            other: rest for other in conflicts if (rest := field_sets.difference(conflicts[other], allowed))
+            other: rest
+            for other in conflicts
+            if (rest := field_sets.difference(conflicts[other], client_side_fields))
         }
     if conflicts and not force:
         raise _conflict_error(conflicts)
@@ -138,7 +143,7 @@ def apply_configuration(
 
 
 def _to_json(form: VersionForm, obj: ApiObject | None) -> dict[str, Any]:
-    """Converts a stored object to the JSON of a form, without its managed fields."""
+    """Converts a stored object to the JSON that the API serves for a form, without its managed fields."""
     shown = form.message() if obj is None else copy_of(form.from_stored(obj))
     shown.metadata.ClearField("managedFields")
     return served_json(shown)
@@ -166,12 +171,13 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
         return value
     form = scope.form if last.api_version == scope.form.api_version else scope.form_of(last.api_version)
     if form is None:
+        # The API version of the previous apply is no longer served.
         return value
     layout = layout_in(form)
     whole = _convert_json(value, scope.form, form)
     # When a manager gives up the last field of a nested object, remove the whole object, including its
-    # defaulted fields. In the status of a built-in kind, remove only the manager's own fields: Orchestra's
-    # components write fields there without appearing in managedFields, and those must stay.
+    # defaulted fields. The exception is the status of a built-in kind. Orchestra's controllers write to it
+    # without being recorded in managedFields, so a field there that has no owner may be theirs, and stays.
     is_built_in_status = scope.subresource == "status" and not isinstance(form, CustomVersionForm)
     given_up = last.fields if is_built_in_status else with_parents(layout, last.fields)
     rest = without(layout, whole, given_up)
@@ -189,7 +195,7 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
             removed = _missing_fields(other_layout, other_whole, _convert_json(rest, form, other))
             unowned = field_sets.difference(removed, with_parents(other_layout, owned))
             rest = _convert_json(without(other_layout, other_whole, unowned), other, form)
-    # Never remove a field that the manager did not own, even if a conversion above has lost it.
+    # `rest` may also lack fields that another API version cannot represent. So remove only given-up fields.
     result = without(layout, whole, field_sets.intersection(_missing_fields(layout, whole, rest), given_up))
     return _convert_json(result, form, scope.form)
 

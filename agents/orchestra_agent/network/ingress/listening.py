@@ -1,8 +1,10 @@
 """Tracks the ports on which the ingress proxy (HAProxy) listens, and publishes each change.
 
-A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). Clients connect either
-directly to the node at the front's `port`, or to a Gateway's Service, which forwards to the front's
-`target_port` on the node. In the first case `target_port` is 0.
+A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). There are two types:
+
+- If `target_port` is 0, clients connect directly to the node, and the proxy listens on the front's `port`.
+- Otherwise, clients connect to `port` on a Service that exists for the Gateway. That Service forwards to
+  `target_port` at the node's address, and the proxy listens there.
 
 `ports.py` assigns each front its addresses on the node, and may move it to another port, such as 8080 for 80.
 The resulting `PortAssignment` has the (host, port) pairs of each front in `listening`. The first pair is the
@@ -88,16 +90,16 @@ class ListeningPorts:
         front_list = list(fronts)
         inputs = (front_list, address, _host_ports(pods, address))
         is_local = ip_address(address).is_loopback
-        # The nodes of a local cluster share one machine, each with its own loopback address. Only one of them
-        # can also listen on 127.0.0.1 and ::1. All keep retrying, so that another takes over if it stops.
+        # In a development cluster, several nodes share one machine, each with its own loopback address. One
+        # of them also listens on 127.0.0.1 and ::1. The others keep trying to, in case that node stops.
         wants_retry = bool(before.unserved or before.moved or is_local)
         is_due = wants_retry and now > self._last_chosen_at + _TRY_AGAIN_S
         if is_bound and not is_due and self._last_assignment == before and self._last_inputs == inputs:
             return before
         known = {*before.listening, *before.unserved} if is_bound else set()
         for front in front_list:
-            # This new front will bind the wildcard address, which fails if the port is in use at any address.
-            # Agents on this machine may be proxying a Service at 127.x.y.z on that port, so ask them to stop.
+            # This new front will bind 0.0.0.0, which fails if the port is in use at any address. An agent
+            # without a pod network serves Services at loopback addresses, and may use the port for one.
             if not (is_local or front.target_port or front.name in known):
                 await ask_agents_to_free_port(ProxyPort(self._ports.preferred_port(front), "TCP", address))
         assignment = await asyncio.to_thread(self._ports.choose, *inputs, before, is_bound=is_bound)
@@ -124,10 +126,7 @@ class ListeningPorts:
         self.confirm(PortAssignment())
 
     def close(self) -> None:
-        """Releases the locks with which this node reserves its ports on 127.0.0.1 and ::1.
-
-        Another node on the same machine can then listen there.
-        """
+        """Lets another node on this machine take over the ports on 127.0.0.1 and ::1."""
         self._ports.close()
 
     def _store(self, assignment: PortAssignment) -> None:
@@ -146,8 +145,8 @@ class ListeningPorts:
 def listeners(fronts: Mapping[str, routes.Front], assignment: PortAssignment) -> dict[str, FrontListener]:
     """Returns the fronts that are served, each with its addresses.
 
-    The fronts on the node's own ports (and not behind a Gateway's Service) also get `moved_ports`. It maps
-    the port of each moved front to the port on which it really listens, so that redirects can name that one.
+    If a front without a `target_port` was moved, all such fronts get `moved_ports`, which maps the requested
+    port to the actual one. With {443: 8443}, for example, a redirect to HTTPS names the port 8443.
     """
     served = {
         name: FrontListener(fronts[name], addresses)

@@ -1,7 +1,7 @@
-"""The queue of everything that the leader has yet to send to one agent.
+"""The queue of everything that the leader has yet to send to one node agent.
 
-The leader is the master that runs the controllers. Its *feeds*, which follow the objects that nodes need,
-push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the node agent's gRPC stream. Terms:
+The leader is the master (control plane server) that runs the controllers. It pushes the objects that a node
+needs into its outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Terms:
 
 - An *update* is a new, changed or removed object. It is encoded as an `Order`, an entry of the protobuf
   message `Orders` (`agent_v1.proto`). Updates are sent in *batches* of one or more such messages, each with a
@@ -10,13 +10,14 @@ push into the outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the node 
 - *Shared* objects, such as Services, go to all agents. They are not queued here, but kept once in
   `shared_table.SharedTable`. That table groups their changes into consecutive *chunks*. The outbox keeps only
   the agent's *position*, which identifies the last chunk that it was sent, and fetches the later chunks.
-- A *round* turns the latest changes into a new chunk, and wakes every outbox to send it (`rounds.py`). In a
-  large cluster rounds are rate-limited, so changes wait for their chunk. Until then they are *unsealed*.
+- A *round* makes a new chunk of the latest changes, and wakes every outbox to send it (`rounds.py`). In a
+  large cluster rounds are rate-limited. A change that still waits for the next chunk is *unsealed*.
 - A *preview* is an unsealed change that is sent early, because a queued pod may depend on it. For example, a
-  pod gets environment variables for the Services of its namespace. Previews are looked up by namespace, and
-  those that concern the pods of all namespaces under ALL_PODS.
-- A position's *drain version* is a counter that rises whenever a pod stops being a ready endpoint. A deleted
-  pod keeps running until the agents' acknowledged drain versions show that no node still routes to it.
+  pod gets environment variables for the Services of its namespace. The table files each preview under that
+  namespace, or under the key ALL_PODS if any pod may depend on it, as on the Service `kubernetes`.
+- The *drain version* is a counter that rises whenever a pod stops being a ready endpoint. Each position
+  records its value. If removing a deleted pod raised it to 7, then an agent that acknowledges a position with
+  7 or more no longer routes to that pod. The pod's termination waits for all agents to do so.
 - A *bookmark* is an encoded position, with which an agent resumes in its next session.
 - A *Pack* is a compressed group of updates. Agents of Orchestra 0.4.0 and older support neither Packs nor
   bookmarks.
@@ -60,7 +61,7 @@ _REMOVED: Final = b"\x08\x01"  # Order.removed: true
 _TOKEN: Final = b"\xe2\x03"  # Order.token
 _SYNCED: Final = b"\x18\x01"  # Orders.synced: true, which ends the initial snapshot
 _BOOKMARK: Final = b"\xc2\x02"  # Orders.bookmark
-_RESUMED: Final = b"\xc8\x02\x01"  # Orders.resumed: true
+_RESUMED: Final = b"\xc8\x02\x01"  # Orders.resumed: true, for a snapshot of the changes since a bookmark
 _DRAIN_DELAY: Final = b"\xd0\x02"  # Orders.drain_delay_ms
 _SEQUENCE: Final = b"\x08"  # Orders.sequence
 _FIELD_2: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
@@ -119,8 +120,8 @@ class Outbox:
         self._namespaces: dict[str, None] = {}
         # By namespace, or ALL_PODS: how many previews were sent since the agent's position last moved.
         self._previews_sent: dict[str, int] = {}
-        # Set when there may be something to send. After `rounds.join`, each round sets this event.
-        # `rounds.wake` sets it at once in a small cluster, and through a rate-limited queue in a large one.
+        # Set when there may be something to send. `rounds.join(event)` makes every later round set it.
+        # `rounds.wake(event)` sets it once: immediately, or a little later if the cluster is large.
         self._wake = asyncio.Event()
         # The last sequence number that was sent.
         self._sequence = 0
@@ -128,7 +129,7 @@ class Outbox:
         # its position, and the futures of applied() that wait for it.
         self._unacknowledged: deque[tuple[int, int, list[asyncio.Future[None]]]] = deque()
         # The futures of applied() that belong to no batch yet, each with the `number` of the position that
-        # the agent must reach. Positions are numbered consecutively.
+        # the agent must reach. Each new chunk raises that number by one.
         self._waiters: list[tuple[int, asyncio.Future[None]]] = []
         # Whether the agent was asked to acknowledge the last batch.
         self._is_ack_requested = False
@@ -173,7 +174,7 @@ class Outbox:
         self.push(key, update)
 
     def expect_pods(self, namespaces: Iterable[str]) -> None:
-        """Adds these namespaces' previews to the next batch. Call it for the pods of the initial snapshot."""
+        """Puts these namespaces' previews into the next batch, for the pods of the initial snapshot."""
         self._namespaces.update(dict.fromkeys(namespaces))
 
     def push_all(self, entries: Mapping[Hashable, bytes]) -> None:
@@ -197,9 +198,10 @@ class Outbox:
             done.set_result(None)
         else:
             self._waiters = [each for each in self._waiters if not each[1].done()]
+            # Wait for the first position that includes all changes so far, even the unsealed ones.
             self._waiters.append((table.next_position_number(), done))
-            # Rounds are slowed down while many pods are being created. `expedite` restores their normal speed
-            # until the changes so far have been sent.
+            # While many pods are being created, rounds take several times as long. `expedite` exempts the
+            # rounds up to that position.
             self._rounds.expedite()
             self._rounds.wake(self._wake)
         return done
@@ -288,11 +290,12 @@ class Outbox:
         if supports_packs:
             if is_resumed:
                 common_fields += _RESUMED
-            # An agent stops a deleted pod only once all nodes have stopped routing to it, or after a timeout.
-            # Rate-limited rounds take longer to reach all nodes, so the agent adds this delay to the timeout.
+            # An agent waits for a deleted pod to leave all nodes' routes, but stops it anyway after a
+            # timeout. The agent extends that timeout by `delay_ms`, the delay that rate-limited rounds add.
             if delay_ms := self._rounds.delay_ms():
                 common_fields += _DRAIN_DELAY + varint(delay_ms)
             if chunks or previews:
+                # The bookmark must record whether the agent has changes beyond its position.
                 bookmark = self._rounds.table.bookmark(has_previews=bool(self._previews_sent))
                 last_fields += _BOOKMARK + varint(len(bookmark)) + bookmark
                 # An agent that has applied only a part of the batch has no valid bookmark.
@@ -302,8 +305,8 @@ class Outbox:
             entries += await chunk.packed() if supports_packs else chunk.plain
         limit_bytes = PACKED_ORDERS_BYTES if supports_packs and chunks else ORDERS_BYTES
         groups = _split_by_size(entries + node_updates, limit_bytes)
-        # An agent acknowledges a batch only if its sequence number is new. Handling an acknowledgement costs
-        # the leader as much as sending the batch. So where none is needed, reuse the previous number.
+        # An agent does not acknowledge a batch that repeats the previous sequence number. Acknowledgements
+        # are expensive for the leader, so the number is repeated except in the four cases below.
         sequences: Iterable[int] = repeat(self._sequence)
         if (
             not supports_packs

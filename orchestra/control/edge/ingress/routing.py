@@ -10,9 +10,11 @@ An Ingress "secures" a host if it has a usable certificate for that host. All In
 then redirect the host from HTTP to HTTPS, so they depend on each other through their hosts.
 
 The `Edge` holds the state that the HTTP routing controllers share, such as the route table, and `secrets`,
-which validates TLS Secrets. A "front" is a port on which the proxies listen. `FrontsReconciler` adds the
-ports 80 and 443 to the route table while any Ingress is served, and provides the default certificate. A
-"source" is an object that has routes in the table, and is named KIND/NAMESPACE/NAME.
+which validates TLS Secrets. The table groups the routes by "source": the object that they come from, named
+KIND/NAMESPACE/NAME.
+
+The table also lists the "fronts", the ports on which the proxies must listen. For Ingresses these are 80 and
+443. `FrontsReconciler` lists them while any Ingress is served, and provides the default certificate.
 """
 
 import asyncio
@@ -58,7 +60,8 @@ def _dependencies_of(ingress: networking.Ingress) -> tuple[_Dependency, ...]:
     backends = [path.backend for rule in spec.rules for path in rule.ingressRuleValue.http.paths]
     dependencies = [("service", namespace, each.service.name) for each in (spec.defaultBackend, *backends)]
     for tls in spec.tls:
-        # An entry without a secretName uses the default certificate, whose Secret is SECRET_KEY.
+        # An entry without a secretName uses the cluster's default certificate. SECRET_KEY is the namespace
+        # and name of that certificate's Secret.
         secret_key = (namespace, tls.secretName) if tls.secretName else SECRET_KEY
         dependencies.append(("secret", *secret_key))
     dependencies += [("host", namespace, rule.host) for rule in spec.rules]
@@ -77,6 +80,7 @@ class RoutingReconciler:
         self._edge = edge
         self._fronts = fronts
         self._status = status
+        # The names of the IngressClasses whose Ingresses are served. "" stands for Ingresses without a class.
         self._served_classes = served_names(self._classes.list())
         # The dependencies of each served Ingress. Its keys are exactly the served Ingresses.
         self._dependencies: dict[Key, tuple[_Dependency, ...]] = {}
@@ -93,8 +97,8 @@ class RoutingReconciler:
             [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in in_table)]
         )
         self._running_reconciles = 0
-        # Set once all keys in `_initial_keys` are reconciled. `controllers.py` waits for that before it lets
-        # the proxies listen on the ports 80 and 443, and starts to write statuses.
+        # Set once all keys in `_initial_keys` are reconciled. Only then do the proxies get the ports 80 and
+        # 443, so that they never answer from an incomplete table. Status writes wait for it too.
         self.caught_up = asyncio.Event()
         if not self._initial_keys:
             self.caught_up.set()
@@ -118,8 +122,8 @@ class RoutingReconciler:
             or new is None
             or old.spec != new.spec
             or old.metadata.annotations != new.metadata.annotations
-            # A label marks the Ingresses that `orchestra up` has generated for the applications that it
-            # deploys. Their rules have a lower precedence than those that users write.
+            # The deployment command `orchestra up` generates Ingresses, and labels them. That label affects
+            # the routes: a generated rule has a lower precedence than one that a user wrote.
             or is_made_by_up(old) != is_made_by_up(new)
         ):
             # `latest` returns `new`, or `old` if the object was deleted.
@@ -163,7 +167,7 @@ class RoutingReconciler:
             return DONE
         finally:
             self._running_reconciles -= 1
-            self._fronts.set_needed(bool(self._dependencies))
+            self._fronts.set_needed(is_needed=bool(self._dependencies))
             if not self._initial_keys and not self._running_reconciles:
                 self.caught_up.set()
 
@@ -210,25 +214,24 @@ class RoutingReconciler:
         self, key: Key, ingress: networking.Ingress, certificates: dict[str, CheckedCertificate | str]
     ) -> Translation:
         services = {}
-        secured = set()
+        secured_by_others = set()
         for kind, namespace, name in self._dependencies[key]:
             if kind == "service":
                 if (service := self._services.get(namespace, name)) is not None:
                     services[name] = service
             elif kind == "host":
-                # Only other Ingresses count, because this one may be about to lose its certificate.
+                # Subtract this Ingress: its count is from its previous translation, and may be out of date.
                 own_count = 1 if name in self._secured_hosts.get(key, ()) else 0
                 if self._securing_counts[namespace, name] > own_count:
-                    secured.add(name)
+                    secured_by_others.add(name)
         # `size_of` is the number of paths or of TLS hosts, whichever is greater.
         is_slow = size_of(ingress) > _INLINE_PATHS_MAX or any(
             each.endswith(_REGEX_ANNOTATION_SUFFIXES) for each in ingress.metadata.annotations
         )
-        # "ingress" is the name of the queue in which the work waits for a thread.
         return await compute_in_thread_if(
             is_slow,
-            partial(translate, ingress, IngressDependencies(services, certificates, secured)),
-            "ingress",
+            partial(translate, ingress, IngressDependencies(services, certificates, secured_by_others)),
+            queue_name="ingress",
         )
 
     def _set_dependencies(self, key: Key, dependencies: tuple[_Dependency, ...] | None) -> None:
@@ -253,9 +256,9 @@ class RoutingReconciler:
             self._securing_counts[host_key] += 1 if is_added else -1
             # The host has got its first securing Ingress, or has lost its last one.
             if self._securing_counts[host_key] == (1 if is_added else 0):
-                # Requeue the other Ingresses with this host. If the host has lost its certificate, requeue
-                # this one too: its routes may still redirect to HTTPS, if they were translated while another
-                # Ingress had a certificate for the host.
+                # Requeue the other Ingresses with this host, to add or remove their redirects. If this
+                # Ingress was the last to secure the host, requeue it too: its translation may have counted on
+                # another Ingress that has since stopped securing the host, and so may still have a redirect.
                 affected = [
                     each
                     for each in self._dependents.get(("host", *host_key), ())

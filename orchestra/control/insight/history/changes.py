@@ -2,9 +2,10 @@
 
 Every API server process runs this admission plugin. After a write has committed, the plugin queues a record.
 A background task turns the records into "marks" (the history's entries), and sends them in batches to the
-leader (the master that runs the controllers).
+leader (the control plane server that runs the controllers). A batch is a `HistoryPart` message.
 
-An `ObjectName` is an object's kind, namespace and name. Its property `ref` converts it to a protobuf message.
+An `ObjectName` is an object's kind, namespace and name. `ObjectName.ref` returns those three as the protobuf
+message `Ref`, with which a mark refers to an object.
 """
 
 import asyncio
@@ -58,7 +59,7 @@ class _RecordedChange(NamedTuple):
 
 
 class ChangeRecorder(Plugin):
-    """Sees the writes of API callers after they are stored. Start `run` in a task that restarts on failure.
+    """An admission plugin that records API callers' writes after they are stored. `run` sends the records.
 
     `is_secret` returns whether a kind's field values must be kept out of the history.
     """
@@ -83,7 +84,7 @@ class ChangeRecorder(Plugin):
     def after_commit(self, request: Request, obj: ApiObject) -> None:
         # The context variable CALLER has the authenticated caller of the current request.
         user = CALLER.get().user
-        # Writes by a node's agent, for which `node` is set, are not recorded.
+        # `user.node` is a node's name if the caller is that node's agent. Such writes are not recorded.
         if user.node:
             return
         self._has_changes.set()
@@ -149,8 +150,8 @@ class ChangeRecorder(Plugin):
             time=change.time_ns / NS_PER_SECOND,
             type=pb.Mark.CHANGE,
             subject=change.subject.ref,
-            # The top-level workload of the written object, such as a pod's Deployment. Here it is set to the
-            # direct owner (the ReplicaSet), and the leader follows the owner references from there.
+            # `application` is meant for the top-level workload, such as a pod's Deployment. Only the direct
+            # owner (the ReplicaSet) is known here. The leader replaces it with the top-level one.
             application=change.owner and change.owner.ref,
             reason=change.reason,
             user=change.user,

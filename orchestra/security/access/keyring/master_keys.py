@@ -49,9 +49,9 @@ class MasterKeys:
         self.name = name
         self.path = path
         self.hosts = tuple(hosts)
-        self._hosts = (CLUSTER_TLS_NAME, *hosts)
-        # A master may serve requests in several processes. This function then waits until the other processes
-        # use the given version of the Trust record. It is None if there are none.
+        self._certificate_hosts = (CLUSTER_TLS_NAME, *hosts)
+        # If this master serves requests in several processes: a function that waits until the other processes
+        # use the given version of the Trust record.
         self.wait_for_processes: Callable[[int], Awaitable[None]] | None = None
         # The address and the names of the Service `kubernetes`.
         self._service_hosts: Sequence[str] = ()
@@ -64,11 +64,11 @@ class MasterKeys:
         self._saving = asyncio.Lock()
         # The content of the key file, if it is known.
         self._saved = stored if stored.trust.version else None
-        # The authorities when `server_tls` was last built. Each ID maps to whether the keyring had its key.
-        self._issued_for: dict[str, bool] | None = None
-        # `orchestra cluster secure` waits for each master to confirm a stage in the Trust record. This master
-        # confirms none above `stage_max`. `filters/guard.py` sets it to OPEN if one of this master's ports
-        # cannot switch to TLS, so that the command does not proceed.
+        # The value of `has_key_by_authority` (see `_set_current`) for which `server_tls` was last built.
+        self._tls_built_for: dict[str, bool] | None = None
+        # Each master writes the stage that it has reached into the Trust record, and `orchestra cluster
+        # secure` waits for all of them. This master writes no stage above `stage_max`. If one of its ports
+        # cannot switch to TLS, `filters/guard.py` lowers `stage_max` to OPEN, which blocks that command.
         self.stage_max = pb.SECURE
         self._set_current(stored.trust, stored.keyring)
 
@@ -78,20 +78,21 @@ class MasterKeys:
         self.keyring = keyring
         self.is_secure = trust.stage == pb.SECURE
         self.unretired_authority_ids = frozenset(each.id for each in trust.authorities if not each.retired)
-        self._masters = frozenset(master.public_key for master in trust.masters.values())
-        held = {each.id: each.id in keyring.authority_keys for each in trust.authorities}
-        if any(held.values()) and held != self._issued_for:
-            self._issued_for = held
+        self._master_public_keys = frozenset(master.public_key for master in trust.masters.values())
+        has_key_by_authority = {each.id: each.id in keyring.authority_keys for each in trust.authorities}
+        if any(has_key_by_authority.values()) and has_key_by_authority != self._tls_built_for:
+            self._tls_built_for = has_key_by_authority
+            hosts = (*self._certificate_hosts, *self._service_hosts)
             self.server_tls = Tls(
                 # The CA certificates with which peers are verified. Retired ones are included, because a node
                 # that was switched off during a CA rotation must still connect with its old certificate.
                 b"".join(each.certificate for each in trust.authorities),
                 # This master's certificate has the common name `system:master:NAME`.
-                self._chain(MASTER_PREFIX + self.name, self.public_key, (*self._hosts, *self._service_hosts)),
+                self._chain(MASTER_PREFIX + self.name, self.public_key, hosts),
                 self._private_key,
                 requires_client=False,
-                # Callers on this machine need no TLS. Remote callers without TLS then get an error message
-                # instead of a failed handshake.
+                # The port also accepts plain text. Callers on this machine may use it. A remote caller that
+                # does is refused with an error message, which says more than a failed handshake would.
                 allows_plain_text=True,
                 server_name=CLUSTER_TLS_NAME,
             )
@@ -117,7 +118,8 @@ class MasterKeys:
         keyring = self.keyring
         own = trust.masters.get(self.name)
         if keyring.version < trust.keyring_version:
-            # The record has an unencrypted keyring only for masters without a disk, on an external etcd.
+            # `clear_keyring` is not encrypted. It is set only in a cluster whose masters store their data in
+            # an external etcd, and have no disk for a key file.
             if trust.HasField("clear_keyring"):
                 keyring = trust.clear_keyring
             elif own is not None and own.public_key == self.public_key and own.wrapped_keyring:
@@ -132,7 +134,7 @@ class MasterKeys:
         """Puts the address and the names of the Service `kubernetes` into the certificate."""
         if hosts != self._service_hosts:
             self._service_hosts = hosts
-            self._issued_for = None
+            self._tls_built_for = None
             self._set_current(self.trust, self.keyring)
             for listener in self._listeners:
                 listener()
@@ -220,7 +222,8 @@ class MasterKeys:
     def front_proxy_client(self) -> Tls | None:
         """Returns the client certificate for calls to aggregated servers, or None in an open cluster.
 
-        It belongs to the oldest trusted authority, because those servers learn of a new authority late.
+        It is derived from the key of the oldest trusted authority. During a CA rotation, an aggregated API
+        server may not have loaded the CA certificate for the newest one yet.
         """
         keys = self._trusted_keys()
         # `Tls` takes the trusted CA certificates (none here), then the client's certificate and its key.
@@ -238,7 +241,7 @@ class MasterKeys:
         """
         # Only masters get certificates that are valid for a TLS server.
         return subject.is_server and (
-            authority in self.unretired_authority_ids or subject.public_key in self._masters
+            authority in self.unretired_authority_ids or subject.public_key in self._master_public_keys
         )
 
     def dial_tls(self, address: str) -> Tls | None:
@@ -247,9 +250,9 @@ class MasterKeys:
         if self.server_tls is None or trust.stage < pb.MOVING:
             return None
         if trust.awaited and not trust.authorities[0].founding and is_loopback(address):
-            # This cluster is new, and began without a founding authority. The masters in `awaited` do not
-            # have the keyring yet, so they cannot use TLS. Until they do, masters on the same machine use
-            # plain text, and are authenticated by their Unix user (see `authn/local_callers.py`).
+            # `awaited` lists the masters of a new cluster that have yet to receive the keyring. There is no
+            # founding authority either, so they have no certificate for TLS. Meanwhile, masters on the same
+            # machine use plain text, and are authenticated by their Unix user (see `authn/local_callers.py`).
             return None
         return replace(self.server_tls, check=self._check_server)
 

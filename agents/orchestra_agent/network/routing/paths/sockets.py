@@ -1,6 +1,6 @@
 """The sockets through which a node sends and receives the ICMP probes that test its paths to other nodes.
 
-`node_routes.py` opens them for the `PathProber`, and `probes.py` explains the packets. There are three types:
+The node agent opens them in `node_routes.py`, and `probes.py` explains the packets. There are three types:
 
 - a raw ICMP socket for each IP version sends probes and replies, and receives replies;
 - a packet socket for each IP version receives other nodes' probes, before the firewall can drop them;
@@ -8,8 +8,8 @@
 
 A node reaches another node's pods either by a direct route or through that tunnel. A probe usually follows
 the routes, from this node's address in its pod CIDR (its *gateway*) to the other's. A NODE_ADDRESS_PING
-instead goes between the nodes' InternalIPs (`layout.address` and `path.address`). A TUNNEL_PING tests the
-tunnel, and USE_TUNNEL asks the other node to route through the tunnel too.
+instead goes from this node's InternalIP (`layout.address`) to the other's (`path.address`). A TUNNEL_PING
+tests the tunnel, and USE_TUNNEL asks the other node to route through the tunnel too.
 
 Source: raw(7), packet(7), ip(7), ipv6(7).
 """
@@ -102,13 +102,13 @@ class ProbeSockets:
     ) -> None:
         """Sends a probe or a reply to the other node. `path` leads to one of that node's pod CIDRs.
 
-        `probe.kind` selects the addresses, and whether the tunnel is used. For a reply, `in_reply_to` does so
-        instead: it is the kind of the probe being answered. Outside the tunnel, the IP packet is padded to
-        `size` bytes.
+        `probe.kind` selects the addresses, and whether the tunnel is used. For a reply, pass the kind of the
+        answered probe as `in_reply_to`, so that, for example, a TUNNEL_PING is answered through the tunnel.
+        Outside the tunnel, the IP packet is padded to `size` bytes.
         """
         kind = probe.kind if in_reply_to is None else in_reply_to
-        # `tunnel_source` is set only for a rootless agent. It is the address of the tap device in its network
-        # namespace, which slirp4netns translates to the machine's address.
+        # A rootless agent sends from a network namespace behind NAT. `tunnel_source` is its address in
+        # there, which the NAT translates to the machine's. It is None for other agents.
         node_address = netns.pod_network.tunnel_source or self._layout.address
         source = self._gateways[path.pod_cidr.version]
         destination = gateway_of(path.pod_cidr)
@@ -118,7 +118,8 @@ class ProbeSockets:
         # A probe that cannot be sent counts as lost, and is diagnosed like any other loss.
         with contextlib.suppress(OSError):
             if kind in _TUNNEL_KINDS:
-                # The other node's VXLAN identifier and MAC address are derived from its first pod CIDR.
+                # `primary_cidr` is the other node's `spec.podCIDRs[0]`, from which its VXLAN identifier and
+                # MAC address are computed.
                 datagram = probes.encode_in_vxlan(source, destination, path.primary_cidr, probe)
                 self._udp.sendmsg([datagram], [_pktinfo(node_address)], 0, (str(path.address), VXLAN_PORT))
             else:
@@ -144,8 +145,8 @@ class ProbeSockets:
                 continue
             if packet_type == socket.PACKET_OTHERHOST:
                 continue
-            # Only nodes can send into the tunnel, so a probe of a tunnel kind must have come out of it. No
-            # probe is accepted from a pod's device, where the pod can forge any packet.
+            # Against forged probes: accept TUNNEL_PING and USE_TUNNEL only from the tunnel device, and no
+            # probe from a pod's device.
             is_from_tunnel = device == self._layout.names.tunnel_device
             is_from_pod = str(device).startswith(POD_DEVICE_PREFIX)
             if is_from_tunnel or not (probe.kind in _TUNNEL_KINDS or is_from_pod):
@@ -169,7 +170,10 @@ def _pktinfo(source: Ip) -> tuple[int, int, bytes]:
 
 def _reply_filter(version: int) -> list[bpf.Instruction]:
     """Returns the filter of a raw socket, which accepts only replies to probes."""
-    return _icmp_filter(version, 0, probes.ECHO_REPLY[version], (probes.KERNEL_ONLY_ID, probes.AGENT_ID))
+    identifiers = (probes.KERNEL_ONLY_ID, probes.AGENT_ID)
+    return _icmp_filter(
+        version, icmpv6_offset=0, icmp_type=probes.ECHO_REPLY[version], identifiers=identifiers
+    )
 
 
 def _probe_filter(version: int) -> list[bpf.Instruction]:

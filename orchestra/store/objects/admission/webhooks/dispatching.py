@@ -1,17 +1,19 @@
 """Calls the admission webhooks that match a request: mutating ones in sequence, validating ones concurrently.
 
-`../reviewing.py` calls `WebhookReviewer` for a write, after the admission policies. `WebhookReviewer` also
-applies the webhooks' patches and implements `reinvocationPolicy`. A "form" (a `Resource`) is the API group
-and version in which a webhook gets the request's objects. `form.stored` is their `Kind` in the store, whose
-API group and version may be different.
+`../reviewing.py` calls `WebhookReviewer` for a write, after the admission policies. Besides calling the
+webhooks, that class applies the patches that they return, and implements `reinvocationPolicy`.
+
+A "form" (a `Resource`) is the API group and version in which a webhook gets the request's objects, such as
+autoscaling/v1. `form.stored` is their `Kind` in the store, whose API group and version may be different.
 
 `attributes` describes the request:
 
-- `author` is the user who writes. Waits for webhooks are wrapped in `author.waiting()`. If the author is a
-  controller, that lets its worker pool start another task meanwhile.
+- `author` is the user or controller that writes. A controller limits how many of its tasks run at once, and a
+  task inside `with author.waiting():` does not count against that limit.
 - `snapshot` has the cached webhook configurations. `memoized(WebhookIndex)` builds their index only once, and
   the index's `candidates` are the webhooks with a rule for the request's operation and resource.
-- `check_preconditions` restarts the write if the cached configurations are out of date.
+- `check_preconditions` raises an exception if those cached configurations are out of date. The store catches
+  it, and retries the write.
 - `documents(form)` returns the new and the old object as JSON values. Either may be None.
 
 A `Hook` is one webhook. Its `configuration` and `kind` are the name and the kind of the
@@ -83,7 +85,7 @@ class WebhookReviewer(Reviewer):
         ]
         # The webhooks with `reinvocationPolicy: IfNeeded` that have been called.
         reinvocable: set[Hook] = set()
-        # Those of `reinvocable` after whose call the object has changed. The second round calls them again.
+        # The reinvocable webhooks to call again in the second round, because a later step changed the object.
         due: set[Hook] = set()
         has_changed = False
         for round_ in (0, 1):
@@ -117,8 +119,8 @@ class WebhookReviewer(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
-                # The patch reveals part of the object, which may be a Secret. `quoted` names its kind, and
-                # the annotation is dropped unless the audit log includes the bodies of objects of that kind.
+                # A patch may contain secret data, such as that of a Secret. With `quoted=KIND`, the audit
+                # annotation is added only if the audit policy logs the contents of objects of that kind.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )
@@ -181,7 +183,7 @@ class WebhookReviewer(Reviewer):
 
         with attributes.author.waiting():
             for _, form in matching:
-                # Fill the cache first, so that concurrent calls do not each convert the same objects.
+                # This caches the objects' encoded JSON, so that the concurrent calls do not each encode them.
                 await attributes.encoded_documents(form)
             async with asyncio.TaskGroup() as calls:
                 for hook, form in matching:
@@ -200,9 +202,11 @@ async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | No
     expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
     with attributes.author.waiting():
         outcome = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
-    # A string is an evaluation error. `webhook_budget_seconds` is set only for the writes that register a
-    # node. They ignore a webhook's failure whatever its failurePolicy, since its pod may be on that node.
-    if isinstance(outcome, str) and not hook.fails_open and attributes.author.webhook_budget_seconds is None:
+    # Unlike in Kubernetes, the writes that register a node ignore a webhook's failure whatever its
+    # failurePolicy, since the webhook's pod may be on that node. Only they have a time budget for webhooks.
+    is_node_registration = attributes.author.webhook_budget_seconds is not None
+    # A string is the message of an evaluation error.
+    if isinstance(outcome, str) and not hook.fails_open and not is_node_registration:
         raise attributes.forbidden(outcome)
     return form if outcome is True else None
 
