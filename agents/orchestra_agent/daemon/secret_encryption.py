@@ -1,9 +1,10 @@
-"""Encrypts the Secrets among a node's saved objects, so that a backup or search of their folder shows none.
+"""Encrypts the Secrets that a node saves on disk, so that a backup of their folder has none in plain text.
 
-The agent (the node daemon, like the kubelet) saves the objects that its pods need with `local_store.py`,
-which calls this module. The key is on the same disk, since the node has to boot without the control plane. It
-is in another folder: that of `IdentityFiles`, the node's credentials, which only the agent's user can read.
-The cipher is imported only on a node that has Secrets. Both functions do blocking I/O.
+The node agent (Orchestra's kubelet) saves the objects that its pods need with `local_store.py`, which calls
+this module. The key is on the same disk, since the node has to boot without the control plane. But it is in
+another folder, with the node's credentials (`IdentityFiles`), which only the agent's user can read.
+
+Both functions do blocking I/O. They import the encryption module only when they need it.
 """
 
 import os
@@ -19,10 +20,11 @@ _KEY_FILE: Final = "secrets.key"
 
 
 def encrypt_if_secret(dump: bytes, data_dir: Path) -> bytes:
-    """Returns the bytes to store for `dump`, a serialized `Orders` message: a list of objects.
+    """Returns the bytes to store for `dump`, which is encrypted only if it may have secret data.
 
-    It is encrypted only if it has a Secret, or a route of the node's Ingress and Gateway proxy, which may
-    contain a TLS key. Raises: OSError.
+    `dump` is a serialized `Orders`: the protobuf message in which the control plane sends objects to a node.
+    Secret data is in Secrets, and in "routes": the proxy configuration that is derived from Ingresses and
+    Gateways, which may contain a TLS key. Raises: OSError.
     """
     files = IdentityFiles(data_dir)
     kinds = (each.object.WhichOneof("object") for each in wire.Orders.FromString(dump).orders)

@@ -1,15 +1,16 @@
-"""Adds the features that need the masters to the node's image store. `daemon/parts.py` creates it.
+"""Adds the features that need the control plane to the node's image store. `daemon/parts.py` creates it.
 
-The masters run a built-in registry for the images of `orchestra push`; these image names have no registry
-host. `ClusterImages` reports the node's images to the masters, shares the layers of that registry's images
-with other nodes (peers), and notices when a tag in that registry moves to another image.
+The masters (the control plane servers) run a built-in registry for the images of `orchestra push`. The names
+of these images have no registry host. `ClusterImages` reports the node's images to the masters, shares the
+layers of that registry's images with other nodes (peers), and notices when a tag there moves to a new image.
 
-A *pushed folder* is an image of that registry that has no base image. Its container gets /app from the image,
-and all other files, such as Python and the C library, from the node's own file system.
+A *pushed folder* is an image that `orchestra push` has built from a user's source folder, without a base
+image. Its container gets /app from the image, and all other files, such as Python, from the node.
 
 The base class `NodeImages` provides `_layout` (the image store's folders), `_puller` (the child process that
-downloads images), `_pulls` (the pulls in progress), `_find` (the local record for an image name) and
-`_masters` (their addresses and the node's TLS files). It calls `peers` to find other sources of layers.
+downloads images), `_pulls` (the pulls in progress), `_find` (the local record for an image name),
+`_is_outdated` (whether a tag has moved since it was pulled) and `_masters` (their addresses and the node's
+TLS files).
 """
 
 import asyncio
@@ -59,6 +60,7 @@ class ClusterImages(NodeImages):
         self._identity = identity
         self._server: BlobServer | None = None
         self._is_closed = False
+        # The base class calls this during a pull, to find other nodes that have the layers.
         self.peers = self._find_peers
         self.subscribe(changed)
 
@@ -98,16 +100,16 @@ class ClusterImages(NodeImages):
     def apply_tag_updates(self, orders: wire.Orders) -> set[str]:
         """Marks the tags that have moved as outdated, so that new containers resolve them at the masters.
 
-        `orders` is a batch of updates from the master, of which only those with an image tag matter here.
-        Returns the image names by which pods may refer to these tags.
+        `orders` is a batch of updates from the master. An update with an `image_tag` has the name of a tag,
+        and the digest to which it now points. Returns the image names by which pods may refer to these tags.
         """
         tags = [order.object.image_tag for order in orders.orders if order.object.HasField("image_tag")]
         if not tags:
             return set()
         present = {(name, each.id.partition("@")[2]) for each in self.list_images() for name in each.names}
         for tag in tags:
-            # While a pull runs, mark the tag even if the local image is current. The pull may have resolved
-            # the tag before it moved, and would then store the older image under this name.
+            # While any pull runs, mark the tag even if the local image is current. That pull may have looked
+            # up the tag before it moved, and would then finish by pointing the tag at the older image.
             if (tag.name, tag.digest) not in present or self._pulls:
                 try:
                     self.mark_tag_outdated(tag.name)
@@ -124,6 +126,7 @@ class ClusterImages(NodeImages):
             if wanted.host or (record is not None and not self._is_outdated(record, wanted)):
                 return record is not None and is_pushed_folder(record.image)
             addresses, tls_files = self._masters()
+            # Creates the store's folders if they are missing.
             self._layout.create()
             async with (
                 asyncio.timeout(_RESOLVE_TIMEOUT_S),
@@ -131,13 +134,14 @@ class ClusterImages(NodeImages):
                     pull=str(wanted),
                     masters=list(addresses),
                     tls_files=list(tls_files),
-                    # Ask no other registry, and accept any image, not only a pushed folder.
+                    # Ask only the masters' registry.
                     only_masters=True,
+                    # With True, the puller would report every image but a pushed folder as missing.
                     only_folders=False,
                 ) as job,
             ):
-                # The puller's first reply describes the image. For a pushed folder, "base" is `labels.NODE`,
-                # which means that it runs on top of the node's files. Leaving the block cancels the download.
+                # The puller's first reply describes the image. A pushed folder has the label
+                # orchestra.dev/base=node, whose value is in "base". Leaving the block cancels the download.
                 return bool((await job.receive()).get("base") == labels.NODE)
         except (OSError, FormatError, ImageFailure) as error:
             # The pull will fail in the same way, and that error appears in the pod's status.

@@ -1,13 +1,13 @@
 """Converts objects to their JSON form, and formats data for `-o json` and `-o yaml`.
 
-A ParsedObject is an instance of a CustomResourceDefinition. All other objects are protobuf messages.
+A `ParsedObject` is a custom resource. Objects of built-in kinds are protobuf messages.
 """
 
 import json
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from orchestra.client.custom_forms import manifest_of
+from orchestra.client.custom_forms import manifest_of as custom_resource_to_manifest
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.served import ParsedObject
@@ -16,7 +16,7 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 
 def manifest(obj: ApiObject, *, managed_fields: bool = False) -> dict[str, Any]:
     """Returns the object as a manifest. It has metadata.managedFields only if `managed_fields` is set."""
-    data = manifest_of(obj) if isinstance(obj, ParsedObject) else to_manifest(obj)
+    data = custom_resource_to_manifest(obj) if isinstance(obj, ParsedObject) else to_manifest(obj)
     if not managed_fields:
         data.get("metadata", {}).pop("managedFields", None)
     return data

@@ -6,11 +6,12 @@ limit, and so has the cache. A pattern's size is the number of "instructions" in
 
 RE2 holds the GIL while it compiles, which stops all threads. So a master (a control plane server) sends
 patterns that may be slow to compile to "the worker", a child process, by calling `PatternWorker.ask`. In
-programs other than a master, `ask` is None. Waiting for the worker blocks, so it should happen in a thread.
-The context variable YIELD_HOOK is used here only to tell where the code runs: it is None on the event loop,
-and set in such a thread.
+programs other than a master, `ask` is None. Waiting for the worker blocks, so it should happen in a thread,
+and not on the event loop.
 
-A "budget" limits the CPU time of one CEL evaluation or one validation.
+A CEL evaluation or a schema validation limits its CPU time with a "budget", to which it charges compiling and
+searching. It first tries with a small budget on the event loop. If that runs out, it starts again with a
+large one in a thread.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -37,15 +38,20 @@ _USUAL_CACHE_SIZE: Final = 192
 _LARGE_BYTES: Final = 8 << 20
 _LARGE_CACHE_SIZE: Final = 8
 _BYTES_PER_INSTRUCTION: Final = 12
-# The steps of a search that count as one unit of work in a CEL budget.
+# About 87,000, which is more than any caller's budget on the event loop allows.
+_USUAL_INSTRUCTIONS_MAX: Final = _USUAL_BYTES // _BYTES_PER_INSTRUCTION
+# The charge for a pattern with a syntax error, in instructions.
+_SYNTAX_ERROR_COST: Final = 100
+# A CEL budget counts CPU time in units called "work". This many steps of a search are one unit.
 _STEPS_PER_WORK: Final = 256
 # A pattern within these three limits compiles in ten milliseconds, and so need not go to the worker.
 _QUICK_LENGTH: Final = 512
 _QUICK_CLASSES: Final = 8
 _QUICK_BYTES: Final = 32 << 10
-# Any other pattern is compiled in this process only if the worker needed less time than this.
+# Any other pattern goes to the worker first. If it compiles there within this time, this process compiles it
+# too, and searches with it. Otherwise the worker also does the searches.
 _QUICK_SECONDS: Final = 0.01
-# The most matches to request from the worker. No budget allows more.
+# The most matches to request from the worker. A caller's budget would run out before it had used them all.
 _MATCHES_MAX: Final = 250_000
 
 # RE2's error for a pattern that exceeds its memory limit, and ours for one that exceeds the worker's time.
@@ -114,7 +120,7 @@ class _WorkerPattern(Pattern):
         self.size = size
 
     def search(self, text: str) -> bool:
-        return bool(self._search_in_worker(utf8(text), 1))
+        return bool(self._search_in_worker(utf8(text), matches_max=1))
 
     def _spans(self, data: bytes) -> Iterable[tuple[int, int]]:
         return self._search_in_worker(data, _MATCHES_MAX)
@@ -139,9 +145,10 @@ _SPEND: Final[ContextVar[Spend]] = ContextVar("spend", default=lambda _: None)
 
 @contextmanager
 def charged_to(spend: Spend) -> Iterator[None]:
-    """Makes `spend` the default of `compile_pattern` within the block.
+    """Within the block, `compile_pattern` charges this `spend` if it is called without one.
 
-    The CEL compiler passes no `spend` when it checks a constant pattern, as in `name.matches("^a+$")`.
+    This lets a caller of the CEL compiler pay for the literal patterns in an expression, such as the one in
+    `name.matches("^a+$")`, which the CEL compiler passes to `compile_pattern`.
     """
     token = _SPEND.set(spend)
     try:
@@ -153,13 +160,12 @@ def charged_to(spend: Spend) -> Iterator[None]:
 def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bool = True) -> Pattern:
     """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
-    `spend` also keeps slow patterns off the event loop. It is charged about 87,000 instructions (as many as
-    fit in `_USUAL_BYTES`) in advance in two cases: before an attempt with the large memory limit, and when
-    code on the event loop has a pattern that needs the worker. Callers on the event loop have a smaller
-    budget than that, so `spend` raises, and they repeat their evaluation in a thread.
-
-    is_searched: False if the caller only validates the pattern, and will not search with it. The second case
-        is then not charged, and on the event loop the pattern is compiled without asking the worker.
+    spend: is called with the cost of each stage of compiling, in instructions. Before slow work, it is
+        called with _USUAL_INSTRUCTIONS_MAX. On the event loop this exceeds the budget on purpose: `spend`
+        raises, and the caller starts again in a thread. Slow work is compiling with the large memory limit,
+        or waiting for the worker on the event loop.
+    is_searched: False if the caller only checks that the pattern is valid. On the event loop, a pattern that
+        would go to the worker is then compiled in this process, and does not force the caller into a thread.
     """
     spend = spend or _SPEND.get()
     if (classes := pattern.count("\\p") + pattern.count("\\P")) > CLASSES_MAX:
@@ -171,11 +177,11 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bo
     spend(len(pattern) + classes * _INSTRUCTIONS_PER_CLASS)
     try:
         result = _compile_usual(pattern)
-        if is_searched and isinstance(result, _WorkerPattern) and YIELD_HOOK.get() is None:
-            spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
+        if is_searched and isinstance(result, _WorkerPattern) and _is_on_event_loop():
+            spend(_USUAL_INSTRUCTIONS_MAX)
     except _NeedsThread:
         if is_searched:
-            spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
+            spend(_USUAL_INSTRUCTIONS_MAX)
         result = _compile(pattern, _USUAL_BYTES)
     except ImportError as missing:
         raise PatternError(
@@ -183,17 +189,22 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bo
             f"glibc 2.27 ({missing})"
         ) from None
     if result == _TOO_LARGE:
-        spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
+        spend(_USUAL_INSTRUCTIONS_MAX)
         result = _compile_large(pattern)
     if isinstance(result, Pattern):
         spend(result.size)
         return result
     problem, _, part = result.partition(": ")
     # A failed attempt took time too: much for an oversized pattern, and little for a syntax error.
-    spend(_LARGE_BYTES // _BYTES_PER_INSTRUCTION if result in (_TOO_LARGE, _TOO_SLOW) else 100)
+    spend(_LARGE_BYTES // _BYTES_PER_INSTRUCTION if result in (_TOO_LARGE, _TOO_SLOW) else _SYNTAX_ERROR_COST)
     raise PatternError(
         f"error parsing regexp: {_GO_MESSAGES.get(problem, problem)}: `{format_for_error(part or pattern)}`"
     )
+
+
+def _is_on_event_loop() -> bool:
+    # This context variable is set only in the threads to which the event loop hands long computations.
+    return YIELD_HOOK.get() is None
 
 
 @lru_cache(_USUAL_CACHE_SIZE)
@@ -204,7 +215,7 @@ def _compile_usual(pattern: str) -> Pattern | str:
     """
     if PatternWorker.ask is None or _is_quick_to_compile(pattern):
         return _compile(pattern, _USUAL_BYTES)
-    if YIELD_HOOK.get() is None:
+    if _is_on_event_loop():
         raise _NeedsThread
     return _compile_in_worker(pattern, _USUAL_BYTES)
 

@@ -1,7 +1,7 @@
 """Field documentation for Ingresses, IngressClasses and NetworkPolicies.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The outer keys are the names of API types
+(protobuf messages), and the inner keys are their fields. The inner key "" describes the type itself.
 """
 
 TRAFFIC_DOCS = {

@@ -6,7 +6,7 @@ a thread with Kubernetes' full budgets. The error messages are Kubernetes'.
 
 `AdmissionPrograms` has the compiled expressions of the policy or webhook, in the order of its spec. An
 `Expression` has a `program` if it has compiled, and otherwise a `problem`, the compiler's error message.
-A policy's validations share a budget of REQUEST_COST_MAX. Its audit annotations get another of that size.
+A policy's validations together may cost REQUEST_COST_MAX. Separately, so may its audit annotations.
 """
 
 from collections.abc import Mapping, Sequence
@@ -70,7 +70,7 @@ class Evaluation:
         self._compiled = compiled
         self._values = dict(values)
         self._inline_budget = inline_budget
-        self._budget = inline_budget or CostBudget()
+        self._budget = inline_budget or CostBudget(REQUEST_COST_MAX)
 
     def _reset_budget(self, cost: int) -> None:
         """Starts a group of expressions with a new budget of this size, unless the inline budget applies."""
@@ -81,7 +81,7 @@ class Evaluation:
         if expression.program is None:
             return EvalError(f"compilation error: {expression.problem}")
         if self._inline_budget is not None:
-            # A `cost_left` of -1 marks a budget as exceeded, so this goes no lower.
+            # If too little is left, `cost_left` becomes -1, and `evaluate` below raises OutOfBudget.
             self._inline_budget.cost_left = max(self._inline_budget.cost_left - _EVALUATION_COST, -1)
         try:
             return expression.program.evaluate(self._values, self._budget)
@@ -93,6 +93,7 @@ class Evaluation:
             return EvalError(f"expression '{expression.text}' resulted in error: {error}")
 
     def _evaluate_variable(self, name: str, expression: Expression) -> Any:
+        """Evaluates one of the policy's `spec.variables`, which Kubernetes calls "composited variables"."""
         if expression.program is None:
             raise EvalError(f'composited variable "{name}" fails to compile: {expression.problem}')
         try:
@@ -148,7 +149,7 @@ class Evaluation:
         except OutOfBudget as error:
             return PolicyVerdict([PolicyFailure(str(error))])
         finally:
-            # The variables refer back to this object, and so would keep the request's objects alive.
+            # The callbacks in `Lazy` refer to `self`. Break this cycle, so that the request is freed at once.
             del self._values["variables"]
 
     def _evaluate_validations(
@@ -165,6 +166,7 @@ class Evaluation:
         return failures
 
     def _describe_failure(self, index: int, validation: "admissionregistration.Validation") -> PolicyFailure:
+        """Describes a false validation with its messageExpression, else its message, else its expression."""
         try:
             computed = self._evaluate(self._compiled.messages[index]) if validation.messageExpression else ""
         except OutOfBudget as error:

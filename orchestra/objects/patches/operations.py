@@ -28,8 +28,8 @@ def json_patch(target: Any, ops: Any, *, copies_max: int = PATCH_BYTES_MAX) -> A
     """Returns the target after all operations.
 
     copies_max: how many bytes all "copy" operations together may copy.
-    Raises: BadRequest if the patch is not a list of operations, or has more than PATCH_BYTES_MAX; TooLarge
-    beyond OPERATIONS_MAX operations; Invalid if an operation cannot be carried out.
+    Raises: BadRequest if the patch is not a list of operations, or is larger than PATCH_BYTES_MAX bytes;
+    TooLarge beyond OPERATIONS_MAX operations; Invalid if an operation cannot be carried out.
     """
     if ops is None:
         ops = []
@@ -37,7 +37,7 @@ def json_patch(target: Any, ops: Any, *, copies_max: int = PATCH_BYTES_MAX) -> A
         raise BadRequest("a JSON patch is a list of operations")
     if len(ops) > OPERATIONS_MAX:
         raise TooLarge(f"the patch has {len(ops)} operations; at most {OPERATIONS_MAX} are accepted")
-    # This also refuses a patch that is nested too deeply.
+    # Raises BadRequest if the patch has too many bytes, or is nested too deeply.
     check_size(ops)
     for number, op in enumerate(ops):
         _check_types(op, f"operation {number}")
@@ -48,7 +48,7 @@ def json_patch(target: Any, ops: Any, *, copies_max: int = PATCH_BYTES_MAX) -> A
 
 
 def unknown_operation_fields(ops: Any) -> list[str]:
-    """Returns the paths, such as `[0].vaule`, of the fields in a patch that no operation has."""
+    """Returns the paths of a patch's fields other than op, path, from and value, such as `[0].vaule`."""
     if not isinstance(ops, list):
         return []
     return [
@@ -98,8 +98,7 @@ class _Patched:
                     raise Invalid(f"{where}: the value differs")
             case "copy":
                 value = self._get(_pointer(op, "from", where), where)
-                # `json_size` raises BadRequest for a value that is larger than its second argument.
-                self._copied_bytes += json_size(value, PATCH_BYTES_MAX)
+                self._copied_bytes += json_size(value, limit=PATCH_BYTES_MAX)
                 if self._copied_bytes > self._copies_max:
                     raise Invalid(f"{where}: the copies are too large: at most {self._copies_max} bytes")
                 self._add(path, clone(value), where)
@@ -148,7 +147,7 @@ class _Patched:
 
     def _replace(self, path: list[str], value: Any, where: str) -> None:
         if not path:
-            # evanphx/json-patch skips the operation if the value cannot be a whole document.
+            # An empty path replaces the whole document. Like evanphx/json-patch, ignore a scalar or null.
             if isinstance(value, dict | list):
                 self.document = value
             return

@@ -1,9 +1,11 @@
 """Checks the numbers and strings of a custom object against constraints such as `maximum` and `pattern`.
 
-`validating.py` calls it. A `link` is the value's path, and a "fault" is an error that is not formatted yet. A
-`SchemaFault` has the link, Kubernetes' cause type, the value, and Kubernetes' message. The message may be a
-tuple of parts to concatenate, in which PATH is a placeholder for the formatted path. Time is charged to the
-validation's budget in "steps" of about a microsecond.
+`validating.py` calls it. The argument `link` is the value's path in the object, as a linked list of keys and
+indexes. A "fault" (`SchemaFault`) is a validation error that is not formatted yet. It has the path,
+Kubernetes' cause type, the value, and Kubernetes' message. The message may be a tuple of parts to
+concatenate, in which PATH is a placeholder for the formatted path.
+
+A `ValidationBudget` limits the CPU time of one validation. It counts "steps" of about a microsecond.
 """
 
 from collections.abc import Iterator
@@ -20,9 +22,11 @@ from orchestra.objects.schemas.work_limit import ValidationBudget
 from orchestra.objects.validation.violations import format_value
 
 _PATTERNS_KEPT_MAX: Final = 32
-# How many instructions of a compiled RE2 pattern count as one step. A search is charged for its worst case,
-# in which every instruction runs for every character.
+# RE2 compiles a pattern to a program. A search is charged for its worst case, in which every instruction of
+# that program runs for every character. Running this many instructions counts as one step.
 _INSTRUCTIONS_PER_STEP: Final = 500
+# The fixed cost of a search.
+_STEPS_PER_SEARCH: Final = 3
 
 
 class PatternMatcher:
@@ -43,7 +47,7 @@ class PatternMatcher:
             # The second argument is called to charge the time of compiling.
             pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
         # A pattern's `size` is its number of RE2 instructions.
-        self._budget.spend(3 + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
+        self._budget.spend(_STEPS_PER_SEARCH + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
         return pattern.search(text)
 
 
@@ -82,7 +86,8 @@ def string_faults(
 
 
 def number_faults(constraints: Constraints, value: float, link: PathLink) -> Iterator[SchemaFault]:
-    """Yields the faults of a number. As in Kubernetes, an integer is compared with truncated bounds."""
+    """Yields the faults of a number."""
+    # As in Kubernetes, the bounds are truncated if the value is an integer: 1 satisfies `minimum: 1.5`.
     convert = int if type(value) is int else float
     if (factor := constraints.multipleOf) is not None:
         factor = convert(factor) if factor >= 1 else factor

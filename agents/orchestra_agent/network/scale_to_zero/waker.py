@@ -1,10 +1,16 @@
-"""The node's side of scaling to zero: asks the master to wake Services, and reports their use.
+"""The node's side of scaling to zero: asks the control plane to wake Services, and reports their use.
 
-A Service *sleeps* while its workload is scaled to zero for lack of traffic, and waking it scales the workload
-up. Three parts of the node agent *hold* its traffic meanwhile, that is, keep it waiting: `packet_holder.py`
-(where nftables rules serve the cluster IPs), the userspace proxy, and the ingress proxy. Each calls `wake`
-while it holds traffic, and registers a source of *idle times*: how long each Service has had no traffic. The
-master sends an IdleQuery before it puts a workload to sleep, and gets the minimum over these sources.
+In Orchestra, a Service *sleeps* while its workload is scaled to zero for lack of traffic, and waking it
+scales the workload up. Meanwhile the node agent (Orchestra's kubelet) *holds* its traffic, that is, keeps it
+waiting. Three components do so:
+
+- `packet_holder.py`, on nodes that forward traffic for cluster IPs with nftables;
+- the userspace proxy, with which the agent itself relays connections to Services;
+- the ingress proxy.
+
+Each calls `wake` while it holds traffic, and registers a source of *idle times*: how long each Service has
+had no traffic. The master (a control plane server) sends an IdleQuery before it puts a workload to sleep, and
+gets the minimum over these sources.
 
 Services are named NAMESPACE/NAME here. The catalog is the node's copy of all Services and their endpoints. A
 session is one stream from the agent to the master, and the outbox queues the messages for it.
@@ -26,13 +32,13 @@ WAKE_REPEAT_S: Final = 1.0
 # The shortest interval between two Wake messages for one Service. It is below WAKE_REPEAT_S, because a
 # caller's timer may fire a little early.
 _WAKE_INTERVAL_MIN_S: Final = 0.9 * WAKE_REPEAT_S
-# Callers do not report that they have stopped holding a Service's traffic. That is assumed this long after
-# the last call of `wake`, or as soon as the Service has a ready endpoint.
+# Callers do not report that they have stopped holding a Service's traffic. The hold counts as over once this
+# time has passed without a call of `wake`, or once the Service has a ready endpoint.
 _HELD_S: Final = 2 * WAKE_REPEAT_S
 _SOURCES_TIMEOUT_S: Final = 5.0
 
-# Returns for how many milliseconds each Service has had no traffic on one path, such as the userspace proxy.
-# It omits the Services that have never had traffic on that path.
+# Returns for how many milliseconds one component, such as the userspace proxy, has seen no traffic for each
+# Service. It omits the Services for which the component has never seen any.
 IdleSource = Callable[[Sequence[str]], Awaitable[Mapping[str, int]]]
 
 
@@ -45,7 +51,7 @@ class ServiceWaker:
         self._now = asyncio.get_running_loop().time
         self._sources: list[IdleSource] = []
         # For each Service that can scale to zero: when the agent first saw it, or last held traffic for it.
-        # The Service's reported idle time is at most the time that has passed since then.
+        # Its idle time is counted from then at the earliest, even if a source reports a longer one.
         self._unused_since: dict[str, float] = {}
         # When Wake was last sent, for the Services that have had no ready endpoint since. Every key is also
         # in `_unused_since`.
@@ -88,7 +94,7 @@ class ServiceWaker:
             self._outbox.report_idle(query.id, await self.idle_ms(query.services))
 
     async def idle_ms(self, services: Sequence[str]) -> dict[str, int]:
-        """Returns for how long each Service has certainly had no traffic on this node, or else 0."""
+        """Returns for how long each Service has had no traffic on this node. 0 means in use, or unknown."""
         watched = [each for each in services if each in self._unused_since]
         try:
             async with asyncio.timeout(_SOURCES_TIMEOUT_S):

@@ -1,20 +1,21 @@
 """Starts the containers of one pod, and runs their lifecycle hooks and probes.
 
-The pod's worker (`pods/worker.py`) calls this module with the instructions of the pod's state machine, and
-the outcomes go back to that machine as events.
+This is part of the node agent, Orchestra's kubelet. The pod's worker (`pods/worker.py`) calls this module
+with the instructions of the pod's state machine, and the outcomes go back to that machine as events.
 
 - A run is one start of a container. The first is number 1, and each restart is the next.
-- A container's root file system is its image (`spec.root.base == "image"`), or else the node's own files.
-- A pushed folder is an image that `orchestra push` has built from a user's folder without a base image. It
-  contains only /app, so its container takes all other files, such as Python, from the node.
+- A container's root file system is usually its image (`spec.root.base == "image"`). Unlike in Kubernetes, a
+  container may instead see the node's own file system, and run a program that is installed there.
+- A pushed folder is an image without a base image, which `orchestra push` builds from a user's source folder.
+  Its container gets /app from the image, and all other files, such as Python, from the node.
   `spec.root.layers` is empty if the container uses neither an image nor a pushed folder.
 - If a pod shares the node's network, the node may choose another port (`host_port`) than the containerPort,
   and tells the program through the environment variables HOST and PORT.
 - The `WorkerContext` has what all pods of the node share, such as the agent's settings and the container
   runtime. The runtime's `isolation` says whether containers get Linux namespaces, and its `unsupported` says
   which security features the node lacks.
-- The spawner is the containers' parent process. The agent reaches the spawner's mount namespace through the
-  path prefix `spawner_root`.
+- The spawner is the process that starts containers. It may have its own mount namespace, whose "/" the agent
+  sees at the path `spawner_root`.
 """
 
 import asyncio
@@ -77,7 +78,8 @@ class ContainerRunner:
     ) -> None:
         self._resizer = resizer
         self._tokens = tokens
-        # The newest manifest, with the resources that the node has allocated. The worker updates it.
+        # The pod's newest manifest. The worker updates it, but applies an in-place resize only once the node
+        # has accepted the new resources.
         self.pod = pod
         self._network = network
         self._images = images
@@ -112,15 +114,17 @@ class ContainerRunner:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, error.reason, str(error))
             )
-        # NotKnownYet: a ConfigMap or Secret is missing, but the agent's cache of them has not synced yet.
+        # NotKnownYet: the container needs a ConfigMap or Secret, and the agent's cache has not synced yet.
         except (EnvironmentFailure, SecurityFailure, VolumeFailure, NotKnownYet, OSError) as error:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, events.CONFIG_ERROR, str(error))
             )
         except RuntimeLost:
+            # The spawner has died, and all containers with it. The agent will restart.
             raise
         except RuntimeFailure as error:
-            # The message prefers the manifest's command, because the expanded command may contain a Secret.
+            # Prefer the command as the manifest has it. In `spec.argv`, a $(VARIABLE) may have been replaced
+            # by the value of a Secret.
             container = self.manifest_of(instruction.container)
             in_image = spec is not None and spec.root.base == "image"
             words: Sequence[str]
@@ -156,11 +160,11 @@ class ContainerRunner:
         context = self._context
         network = self._network
         if is_ingress_proxy(self.pod):
-            # The node's ingress proxy needs its configuration files.
+            # This pod is the node's proxy for Ingress traffic. Write its configuration files first.
             await context.prepare_proxy(self.pod)
-        # `images.image` is the container's image or pushed folder, or None if it has only the node's files.
+        # The result's `image` is the container's image or pushed folder, or None if it uses neither.
         images = await self._images.fetch(self.pod, self.manifest_of(instruction.container), instruction.run)
-        # If the pod is being resized in place, this first adjusts the pod's cgroup.
+        # During an in-place resize, the pod's cgroup has to get its new limits before the container starts.
         await self._resizer.before_start(instruction.container, instruction.run)
         container = self.manifest_of(instruction.container)
         start_context = StartContext(
@@ -172,10 +176,11 @@ class ContainerRunner:
             self._variable_sources(),
             self._tokens.folder,
             images,
-            # "" if this node can run images. Otherwise the reason, such as the agent's flag --images=ignore.
-            context.why_no_images,
+            # Empty if this node can run images.
+            why_no_images=context.why_no_images,
         )
         ports = network.ports.get(instruction.container, ())
+        # A guess at whether the program is written to read HOST and PORT. A third-party image usually is not.
         reads_port_variables = images.image is None or expects_port_variables(container, images.image.config)
         remapped = [port for port in ports if port.host_port != port.container_port]
         # The container whose PID namespace an ephemeral container joins.
@@ -201,9 +206,10 @@ class ContainerRunner:
             spec = await pushed_folders.adapt_to_node(spec, self.pod, container, start_context)
         port_warning = ""
         if reads_port_variables:
-            image_env = images.image.config.env if images.image is not None and not remapped else ()
-            # A warning if the manifest sets a PORT variable to another port than the node has chosen, or "".
-            port_warning = port_mismatch(ports, spec.environment, image_env)
+            # `port_mismatch` returns a warning if a PORT variable differs from the port that the node has
+            # chosen. A value in `accepted_env` causes none: the image's own, unless a port was remapped.
+            accepted_env = images.image.config.env if images.image is not None and not remapped else ()
+            port_warning = port_mismatch(ports, spec.environment, accepted_env)
         elif remapped:
             port_warning = (
                 f"the container cannot have port {remapped[0].container_port} on this node: probes and "
@@ -223,7 +229,7 @@ class ContainerRunner:
                 service_variables, address=context.node.address, loopback_lookup=context.loopback_addresses
             )
         services = variables(context.services(namespace))
-        # The Service `kubernetes`, which is None until the agent has received it.
+        # `masters_service` is the API server's Service, `kubernetes`, or None until the agent receives it.
         api_service = variables(filter(None, [context.network.masters_service]))
         # Reads the files of `fileKeyRef`. Volumes in memory are mounted only in the spawner's namespace.
         files = env_file_reader(self.pod, self._directory, context.runtime.spawner_root)
@@ -235,17 +241,18 @@ class ContainerRunner:
     def _record_warnings(self, spec: ContainerSpec, port_warning: str, container: str) -> None:
         """Records Warning Events about the parts of the manifest that this node ignores.
 
-        `port_warning` is set if the program may listen on another port than the one that the node has chosen.
+        `port_warning`, unless it is empty, says that the program may not know which port the node has chosen
+        for it. Its Event has the reason PortNotTold.
         """
         runtime = self._context.runtime
         cgroups = runtime.cgroups
         ignored = ignored_fields(
             self.pod, self.manifest_of(container), runtime.isolation, runtime.unsupported
         )
-        # The file `user_ids` exists only if the pod has really got the user namespace that it asks for.
-        has_users = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
+        # The pod may ask for a user namespace in vain. Its file `user_ids` exists only if it has got one.
+        is_in_user_namespace = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
         # The warnings about ignored settings of users and groups.
-        ignored += ignored_ids(self.pod, self.manifest_of(container), spec, has_users=has_users)
+        ignored += ignored_ids(self.pod, self.manifest_of(container), spec, has_users=is_in_user_namespace)
         warnings = [("PortNotTold", port_warning), *(("FieldIgnored", each) for each in ignored)]
         # A VOLUME that the image declares can hide a part of a persistent volume's mount.
         covered = hidden_volume_warnings(self.pod, self.manifest_of(container), spec.root.image_volumes)
@@ -309,8 +316,8 @@ class ContainerRunner:
             if prober is not None:
                 prober.stop()
             handlers = self._handlers(instruction.container, instruction.run)
-            # The agent briefly pauses a pod's processes while it copies one of the pod's persistent volumes.
-            # The prober ignores failures during such a pause.
+            # Orchestra can copy a persistent volume, as for a snapshot, and briefly pauses the pod's
+            # processes for that. The prober ignores failures during such a pause.
             was_paused = partial(self._context.volumes.was_paused, self.pod.metadata.uid)
             prober = Prober(
                 self.manifest_of(instruction.container), instruction.run, handlers, self._send, was_paused

@@ -1,7 +1,8 @@
 """Serves `orchestra exec` and `kubectl exec`: runs a command in a container, and relays its standard streams.
 
-`dispatcher.py` calls `run_command`. `attach.py` shares the helpers for input and terminals. A `PodWorker`
-manages one pod on this node, like the kubelet's pod worker, and its `title` is the pod's NAMESPACE/NAME.
+This is part of the node agent, Orchestra's kubelet. `dispatcher.py` calls `run_command`, and `attach.py`
+shares the helpers for input and terminals. A `PodWorker` manages one pod on this node, and its `title` is the
+pod's NAMESPACE/NAME.
 """
 
 import asyncio
@@ -64,21 +65,21 @@ def running_container_name(worker: "PodWorker", container: str) -> str:
     state = worker.state.container(container)
     if state is None or not state.is_running:
         raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
-    # `state.run` tells the container's restarts apart: each start has its own number, and so its own name.
+    # `state.run` counts the container's starts. The runtime's name is POD_UID/CONTAINER/RUN.
     return worker.runner.name(container, state.run)
 
 
 def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     """Adapts the `tar` command of `kubectl cp` on a rootless node. Other commands are returned unchanged.
 
-    `kubectl cp` records the local files' owner in the archive, and tar in the container restores that owner.
-    If the user who runs the agent also runs kubectl, the owner is the agent's uid. If the agent's user
-    namespace does not map that number, tar would fail, so it gets the option -o: do not restore owners.
+    `kubectl cp` records the files' owner in the archive, and tar in the container restores that owner. On a
+    single machine, the owner is typically the user who runs the agent, such as uid 1000. If that uid does not
+    exist inside the agent's user namespace, tar would fail. So it gets the option -o: do not restore owners.
     """
-    # The agent's user namespace maps the ids from 0 up to, but not including, `count`. `user` is the agent's
-    # uid on the host, which is 0 only if it runs as the real root.
-    user = user_ids.host_uid()
-    if user and user >= user_ids.agent_namespace.count and command[:3] == ["tar", "-xmf", "-"]:
+    # This is 0 only if the agent runs as the real root.
+    agent_uid = user_ids.host_uid()
+    # Inside the agent's user namespace, only the uids below `count` exist.
+    if agent_uid and agent_uid >= user_ids.agent_namespace.count and command[:3] == ["tar", "-xmf", "-"]:
         return ["tar", "-o", *command[1:]]
     return command
 
@@ -106,18 +107,20 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
         call.receive(Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty).write)
         async with asyncio.TaskGroup() as tasks:
             for source, field in zip(outputs, ("data", "stderr"), strict=False):
-                # `copy` reads the file to its end, and sends its bytes in that field of the messages.
+                # `copy` reads the file to its end, and sends each chunk as `send(data=...)` or `stderr=...`.
                 tasks.create_task(call.copy(source, field))
             code = await command.ended
             ended = True
-            # The command's background processes may keep the streams open, so read only what is buffered.
+            # The command's background processes may keep the streams open. `finish` makes the copy tasks end
+            # once they have read the bytes that are already buffered.
             for source in outputs:
                 source.finish()
         await call.send(exit_code=code)
     finally:
         for file in files:
             file.close()
-        # If the client has left early, send the command SIGHUP, unless the request says to leave it running.
+        # If the client has left early, send the command SIGHUP. With the option `outlasts_call`, the client
+        # has asked to leave it running.
         if not ended and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 # `command.name` is the runtime's identifier for this running command.

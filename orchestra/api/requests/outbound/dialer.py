@@ -1,8 +1,9 @@
 """The TCP connections from a master to webhooks and aggregated servers, which `pools.py` keeps for reuse.
 
-A master is a control plane server. `dial` connects directly. A connection to a pod is instead a tunnel
-through the leader (the master to which the agents are connected) and the agent (Orchestra's kubelet) of the
-pod's node. `BackgroundConnection` keeps either type open beyond the request that created it.
+A master is a control plane server. `dial` connects directly. A connection to a pod is instead a tunnel with
+two relays: first the leader, then the node agent (Orchestra's kubelet) of the pod's node. The leader is the
+elected master, to which all node agents keep a connection. `BackgroundConnection` keeps a direct connection
+or a tunnel open beyond the request that created it.
 """
 
 import asyncio
@@ -27,8 +28,8 @@ Connector = AbstractAsyncContextManager[ByteStream]
 class BackgroundConnection:
     """A `ByteStream` with its own reading task, so that it notices a disconnect even while it is idle.
 
-    It fails when `leader_changed` returns, because the previous leader may never close a tunnel. That
-    argument is None for a direct connection.
+    leader_changed: for a tunnel, a function that waits until another master is the leader. The tunnel is then
+        closed with an error, since the old leader may hang and never close it. None for a direct connection.
     """
 
     def __init__(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
@@ -47,7 +48,7 @@ class BackgroundConnection:
 
     @property
     def is_drained(self) -> bool:
-        """Whether the connection is open and has no unread data."""
+        """Whether the connection is open and has no unread data, so that `read` would have to wait."""
         return self._inbox.read_would_block
 
     async def connected(self) -> None:
@@ -82,7 +83,7 @@ class BackgroundConnection:
         self._connect_finished.set()
 
     async def _run(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
-        # The API caller of this task is the master itself, and not a user.
+        # The API calls that this task makes run with the master's own identity, not a user's.
         CALLER.set(MasterCaller())
         try:
             # `first_of` runs its arguments as tasks until one of them ends, and cancels the others.
@@ -103,11 +104,10 @@ class BackgroundConnection:
 
 
 async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
-    # If the store becomes unavailable during the wait, the tunnel fails as it does after a change of leader.
+    # StoreUnavailable: this master cannot reach the cluster's database, and so cannot tell who the leader is.
     with suppress(StoreUnavailable):
         await leader_changed()
-    # `not_done` marks the error as safe to retry: `pools.py` connects again if the tunnel was still being
-    # opened. If an HTTP request was already sent, `pools.py` repeats it only if a duplicate is harmless.
+    # `not_done=True` tells `pools.py` that it may try to connect again.
     raise Unavailable("the leading master has changed", not_done=True)
 
 

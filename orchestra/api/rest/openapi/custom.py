@@ -38,9 +38,9 @@ class SchemaConverter:
 
     major: the version of OpenAPI, 2 or 3.
     object_fields: the schemas of apiVersion, kind and metadata.
-    encode: is called with each converted nested schema, and its result takes that schema's place. For a
-        protobuf document it serializes the schema, since serializing everything at the end would block other
-        tasks for too long. For a JSON document it is `unchanged`.
+    encode: is applied to each nested schema after its conversion, and the result replaces that schema. If
+        the OpenAPI document is served as JSON, this is `unchanged`. If it is served as protobuf, `encode`
+        serializes the nested schema. The work is thus done in small pieces, between which other tasks run.
     """
 
     def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Steps]) -> None:
@@ -66,13 +66,13 @@ class SchemaConverter:
         if self._nodes % _NODES_PER_STEP == 0:
             yield
         keeps_unknown = schema.xKubernetesPreserveUnknownFields
-        is_opaque = self._is_v2 and (schema.nullable or keeps_unknown)
+        omits_properties_and_items = self._is_v2 and (schema.nullable or keeps_unknown)
         result: Json = {}
         for field, value in schema.ListFields():
             name = field.name
             if name in _UNPUBLISHED or (self._is_v2 and name in _ONLY_IN_V3):
                 continue
-            if not (is_opaque and name in ("properties", "items")):
+            if not (omits_properties_and_items and name in ("properties", "items")):
                 result[field.json_name] = yield from self._value(field, value)
         if not keeps_unknown:
             result.pop("x-kubernetes-preserve-unknown-fields", None)
@@ -101,6 +101,7 @@ class SchemaConverter:
             return (yield from self._nested(value))
         if field.name in ("items", "additionalProperties") and value.HasField("schema"):
             return (yield from self._nested(value.schema))
+        # No nested schema is left to convert, so `field_to_json` turns the protobuf value into JSON as it is.
         if not field.is_repeated:
             return field_to_json(field, value)
         items = []
@@ -122,6 +123,7 @@ def _loosen_for_v2(result: Json, schema: JSONSchemaProps) -> None:
     is_free_form_object = schema.xKubernetesPreserveUnknownFields and schema.type == "object"
     if schema.nullable or is_free_form_object or (schema.type == "array" and "items" not in result):
         result.pop("type", None)
+    # A v2 client treats a null value as missing, so a property that may be null must not be required.
     required = [
         name
         for name in result.pop("required", ())

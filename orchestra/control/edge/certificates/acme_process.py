@@ -1,12 +1,12 @@
 """A short-lived child process that talks to an ACME server (RFC 8555) with certbot's library.
 
-The leader (the master that runs the controllers) starts it, in `acme_client.py`. It is a separate process
-because the library blocks, and its memory would otherwise stay in the master. Each line of input is JSON: the
-name of a method of `AcmeSession`, and its arguments. Each line of output has the method's `result`, or the
-fields of an `acme_client.AcmeError`.
+The leader (the control plane server that runs the controllers) starts it, in `acme_client.py`. It is a
+separate process because the library blocks, and its memory would otherwise stay in the leader. Each line of
+input is JSON: the name of a method of `AcmeSession`, and its arguments. Each line of output has the method's
+`result`, or the fields of an `acme_client.AcmeError`.
 
-The ACME server is also called the authority. Error messages such as "it refuses its own nonces" refer to this
-server, whose name the leader adds.
+The ACME server is also called the authority. In error messages such as "it refuses its own nonces", "it" is
+the ACME server.
 """
 
 import contextlib
@@ -36,7 +36,7 @@ _ANSWER_BYTES_MAX: Final = 256 * 1024
 _MESSAGE_MAX: Final = 400
 _NONCE_TRIES: Final = 5
 _TOKEN: Final = re.compile(r"[A-Za-z0-9_-]{1,256}")
-# The statuses of RFC 8555, §7.1.6. Its earlier drafts had "processing" for authorizations too.
+# The statuses of RFC 8555, §7.1.6. A "processing" authorization exists only in drafts of that RFC.
 _ACCOUNT_CLOSED: Final = ("deactivated", "revoked")
 _ORDER_AUTHORIZED: Final = ("ready", "processing", "valid")
 _AUTHORIZATION_OPEN: Final = ("pending", "processing")
@@ -47,7 +47,7 @@ _NEW_ACCOUNT_ADVICE: Final = "delete the Secret kube-system/orchestra-acme-accou
 class OrderFailed(Exception):
     """The order has ended without a certificate, or the account is closed.
 
-    hosts: the error of each host that has caused the failure.
+    hosts: an error message for each host name that has caused the failure.
     """
 
     def __init__(self, message: str, hosts: dict[str, str] | None = None) -> None:
@@ -122,10 +122,10 @@ def _error_text(error: BaseException | None) -> str:
 
 
 def _with_any_status(resource: dict[str, Any]) -> dict[str, Any]:
-    """Prepares an order or an authorization for the library's parser.
+    """Registers the statuses in an order or an authorization, so that the library can parse it.
 
-    The parser refuses a status for which no `Status` was ever created, even RFC 8555's "expired". Creating
-    one registers it.
+    The library's parser accepts only the statuses in a global registry, which lacks even RFC 8555's
+    "expired". The constructor `messages.Status(name)` adds a status to that registry.
     """
     resource.setdefault("status", "unknown")
     for each in (resource, *resource.get("challenges", ())):
@@ -140,9 +140,10 @@ def _order_failure(order: messages.Order) -> OrderFailed:
 
 
 def _authorization_failure(authorization: messages.Authorization) -> OrderFailed:
-    """The failure of an order whose authorization has ended without a failed validation, as by expiring.
+    """Returns the error for an authorization that is neither valid nor invalid, but "expired", for example.
 
-    The error's `hosts` is empty, so that the leader starts no back-off for the host name.
+    The error's `hosts` is empty, because the host has not failed a validation. The leader would delay the
+    next order for each host that is listed there.
     """
     host = authorization.identifier.value
     return OrderFailed(f"the authorization of {host:.253} has the status {authorization.status.name!r}")
@@ -151,7 +152,7 @@ def _authorization_failure(authorization: messages.Authorization) -> OrderFailed
 class AcmeSession:
     """The steps of one ACME order, as methods in the sequence in which they are called.
 
-    A new leader resumes an order by passing its URL to `challenges`.
+    To resume an order that another process has created, skip `order` and pass its URL to `challenges`.
     """
 
     def __init__(self) -> None:
@@ -194,8 +195,8 @@ class AcmeSession:
         if status in _ACCOUNT_CLOSED:
             raise OrderFailed(f"the account is {status}: {_NEW_ACCOUNT_ADVICE}")
         self.net.account = messages.RegistrationResource(body=found, uri=url)
-        # Status 200 means that the account existed, so update its email address if that differs. With Let's
-        # Encrypt, which does not store email addresses, it differs every time.
+        # Status 200 means that the account existed, so update its email address if that differs. Let's
+        # Encrypt stores no email addresses, so it gets this update at every sign-in.
         if answer.status_code == HTTPStatus.OK and email and found.emails != (email,):
             self._post(url, messages.UpdateRegistration(contact=registration.contact))
 
@@ -232,7 +233,7 @@ class AcmeSession:
         return status == 429 or status >= 500
 
     def _fetch(self, url: str) -> dict[str, Any]:
-        """Reads the order or one of its authorizations. An authority may forget both when they expire."""
+        """Reads the order or one of its authorizations. The authority may have deleted an expired one."""
         try:
             return _with_any_status(self._post(url).json())
         except messages.Error as error:
@@ -259,12 +260,14 @@ class AcmeSession:
             raise _order_failure(order)
         assert self.net.key is not None
         answers = []
+        # An order needs at most one authorization for each host, so any further ones are ignored.
         for each in (order.authorizations or [])[: len(hosts)]:
             found = self._authorization(each)
             if found.status.name == "invalid":
                 self._authorizations.append(each)
             elif found.status.name in _AUTHORIZATION_OPEN:
                 if order.status.name == "invalid":
+                    # The order has failed already. Only its invalid authorizations matter, for their errors.
                     continue
                 offered = self._http_challenge(found, hosts)
                 self._authorizations.append(each)
@@ -349,9 +352,10 @@ class AcmeSession:
         return ""
 
     def window(self, id: str) -> tuple[tuple[int, int] | None, int]:
-        """Returns a certificate's suggested renewal window (RFC 9773), and the seconds until the next query.
+        """Returns a certificate's suggested renewal window (RFC 9773), and in how many seconds to ask again.
 
-        The window is (start, end) in Unix time, or None if the authority suggests none.
+        `id` is the certificate's ID (§4.1). The window is (start, end) in Unix time, or None if the authority
+        suggests none.
         """
         if not self._renewal_url():
             return None, 0
@@ -385,7 +389,7 @@ def _run_call(session: AcmeSession, method: str, arguments: dict[str, Any]) -> d
 
 
 def main() -> None:
-    """Serves calls until the input ends. The alarm ends the process even if the master dies during a call."""
+    """Serves calls until the input ends. The alarm ends the process even if the leader dies during a call."""
     signal.alarm(_LIFE_SECONDS)
     session = AcmeSession()
     for line in sys.stdin:

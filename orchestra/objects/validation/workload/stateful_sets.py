@@ -1,11 +1,12 @@
 """Validates the spec of a StatefulSet whenever one is created or updated.
 
-`errors` collects the violations. For some of them, Kubernetes reports another field path or reason code than
-Orchestra does. `errors.with_kubernetes_path(ours, theirs)` and `errors.with_kubernetes_reason(theirs)` return
-a view of `errors` that also records Kubernetes' variant, for REST clients.
+`errors` collects the violations. Kubernetes reports some of them with another field path or reason than
+Orchestra's command line shows. The methods `with_kubernetes_path(ours, theirs)` and
+`with_kubernetes_reason(theirs)` return a wrapper of `errors`. A violation that is added through it reaches
+REST clients, such as kubectl, with Kubernetes' path or reason.
 
 A check of a name's syntax, such as `names.dns_label`, returns an error message or None. `errors.one_of` also
-accepts "", unless it is called with `optional=False`.
+accepts "", unless it is called with `optional=False`. `errors.check_required` returns True for a valid value.
 """
 
 from orchestra.objects import intstr, names
@@ -19,13 +20,13 @@ from orchestra.pb import apps
 
 
 def validate_stateful_set(errors: FieldErrors, obj: apps.StatefulSet) -> None:
-    """Checks the spec, including the annotation AT_MOST_ONE of the pod template."""
+    """Checks the spec, including the pod template's annotation orchestra.dev/at-most-one (AT_MOST_ONE)."""
     spec = obj.spec
     _validate_templates(errors, spec)
-    # This annotation keeps a pod on an unreachable node from being replaced while it may still run. With
-    # "true", the node stops the pod after a timeout, and the pod is replaced after that. With PINNED, it
-    # keeps running, and is replaced only once the node reports that it has ended. "false" turns the
-    # protection off.
+    # This Orchestra annotation keeps a pod on an unreachable node from being replaced while it may still run.
+    # - "true": the node stops the pod after a timeout, and the pod is replaced after that.
+    # - "pinned": the pod keeps running, and is replaced only once the node reports that it has ended.
+    # - "false": no protection.
     protection = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
     errors.with_kubernetes_path("spec.template.metadata", "spec.template").one_of(
@@ -47,14 +48,14 @@ def validate_stateful_set(errors: FieldErrors, obj: apps.StatefulSet) -> None:
 def _validate_templates(errors: FieldErrors, spec: apps.StatefulSetSpec) -> None:
     """Checks the claim templates, and the pod template with a volume added for each claim template."""
     expanded = apps.StatefulSetSpec(template=spec.template)
-    copy_field("selector", expanded, spec)
+    copy_field("selector", target=expanded, source=spec)
     # The StatefulSet controller sets both fields in each pod, so their values in the template do not matter.
     expanded.template.spec.ClearField("hostname")
     expanded.template.spec.ClearField("subdomain")
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
         if errors.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
-            # This adds a volume that refers to the claim. "0" is a dummy for the pod's part of its name.
+            # Adds a volume for the claim. A claim's name includes its pod's name, for which "0" stands in.
             add_claims(expanded.template.spec, [claim], pod_name="0")
         validate_claim_spec(errors, claim.spec, f"{path}.spec")
     validate_template_and_selector(errors, expanded)

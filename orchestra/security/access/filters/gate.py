@@ -2,8 +2,10 @@
 
 A master is a control plane server. `guard.py` takes each call through the checks, and uses the Gate to
 authenticate the caller, count the request, authorize it and audit it. A `Context` is that of a gRPC call. A
-right is one permission, expressed as `Attributes`. A superuser is a user who has every right. A stored
-credential is one with a record in the cluster's store. ServiceAccount tokens have no such record.
+right is one permission, expressed as `Attributes`. A superuser is a user who has every right.
+
+Unlike Kubernetes, Orchestra keeps a record of the certificates and tokens that it issues in its database, so
+that they can be revoked. These are "stored credentials". ServiceAccount tokens are not among them.
 
 The Gate also checks all open streams again whenever a credential or a right may have been removed. Each such
 change increments `Gate.epoch`, which invalidates the callers that are cached on connections.
@@ -41,8 +43,8 @@ from orchestra.store.kv.contract import StoreUnavailable
 log = get_logger("access")
 
 _ANONYMOUS: Final = User(ANONYMOUS)
-_NO_ATTRIBUTES: Final = Attributes("")
-# etcd's clients send their token under this key.
+_NO_ATTRIBUTES: Final = Attributes(verb="")
+# A master also serves etcd's API, whose clients send their token under this metadata key.
 _ETCD_TOKEN: Final = "token"
 _CATCH_UP_SECONDS: Final = 3.0
 # The shortest and the longest interval between two checks of the open streams.
@@ -84,11 +86,11 @@ class OpenStream(Protocol):
 
     @property
     def depends_on_objects(self) -> bool:
-        """Whether a change to an API object, or the passing of time, can end the stream.
+        """Whether the caller can lose access to the stream when an API object changes, or when time passes.
 
-        Examples are a changed role, and the deletion of the pod to which the caller's token is bound. For the
-        stream that connects a node's agent (its daemon, like the kubelet) to the master, this is false. That
-        stream ends only if the agent's credential is revoked.
+        For example, a role is changed, or the pod to which the caller's token is bound is deleted. This is
+        false for the stream that connects a node agent (Orchestra's kubelet) to the master. The agent loses
+        access only if its credential is revoked.
         """
         ...
 
@@ -101,8 +103,8 @@ class Gate:
     """Authenticates and authorizes the calls to a master.
 
     `run` must be running as a background task. `keys` is this master's copy of the cluster's cryptographic
-    keys. With `trusts_local`, root and the master's own Unix user need no credentials on the master's
-    machine.
+    keys. With `trusts_local`, a process on the master's machine needs no credentials if it runs as root or
+    as the same Unix user as the master.
     """
 
     def __init__(
@@ -122,7 +124,7 @@ class Gate:
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
         # Tests whether a caller is a process on this machine that needs no credentials (see `trusts_local`).
         self.is_local = self._authenticator.is_local
-        # Limits the audit records of denied calls, because a flood of them would rotate older records away.
+        # Limits the rate at which denied calls are audited. A flood would push older records out of the log.
         self.denials = CallerUsage(CallerLimits(requests_per_second=5))
         self._rejections = CallerUsage(CallerLimits(requests_per_second=_UNDELAYED_REJECTIONS_PER_SECOND))
         # Wakes `run`.
@@ -134,32 +136,35 @@ class Gate:
         # The (host, message) of the authentication failures logged since `_refusals_since`.
         self._refusals: set[tuple[str, str]] = set()
         self._refusals_since = 0.0
+        # Any change of the cluster's keys may invalidate credentials.
         keys.subscribe(self._invalidate_all)
 
     def reconfigure(self, limits: CallerLimits, audit: AuditSettings) -> None:
-        """Applies new settings from the next call on. Open streams stay open, and still count."""
+        """Applies new settings from the next call on. Open streams stay open, even beyond a lowered limit."""
         self.limits = self.usage.limits = limits
         self.audit.reconfigure(audit)
 
     def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
         self._authenticator.attach(credential_cache, authorizer)
-        # Flow control shares the authorizer's informers. `of` returns the informer of a kind.
+        # Flow control shares the authorizer's informers. `informers.of(kind)` returns one of them.
         self.flows.attach(authorizer.informers.of)
-        # These are called when a credential is removed, when a browser's login session ends, and when a user
-        # may have lost a right.
+        # These are called when a credential is removed, when a login to Orchestra's web dashboard ends, and
+        # when a user may have lost a right.
         credential_cache.on_removal = self._invalidate_all
         credential_cache.on_session_end = authorizer.on_permission_loss = self._invalidate_object_dependents
 
     @property
     def credential_cache(self) -> CredentialCache:
         """The cache of the cluster's credentials. Raises: Unavailable before `attach`."""
-        return self._authenticator.caches[0]
+        credential_cache, _ = self._authenticator.caches
+        return credential_cache
 
     @property
     def authorizer(self) -> CachingAuthorizer:
         """The authorizer, which caches roles and bindings. Raises: Unavailable before `attach`."""
-        return self._authenticator.caches[1]
+        _, authorizer = self._authenticator.caches
+        return authorizer
 
     async def review_token(self, token: str, audiences: Sequence[str]) -> Identity:
         """Authenticates a token from the body of a request, such as a TokenReview. Raises: Unauthorized.
@@ -176,8 +181,9 @@ class Gate:
 
     def cached_caller(self, context: Context) -> AuthenticatedCaller | None:
         """Returns the caller that is cached on the call's connection, if it is valid for this call."""
-        # `origin` is the call's connection, and its `state` is where `identify` has left the caller.
-        caller: AuthenticatedCaller | None = context.origin().state
+        connection = context.origin()
+        # `identify` has stored the caller in the connection's `state`.
+        caller: AuthenticatedCaller | None = connection.state
         if (
             caller is not None
             and caller.epoch == self.epoch
@@ -213,11 +219,11 @@ class Gate:
         try:
             caller = self.cached_caller(context) or await self.identify(context)
         except RetiredToken:
-            # The ServiceAccount token was signed before the cluster's certificate authority was rotated.
+            # The key that signed this ServiceAccount token was retired by a rotation of the cluster's CA.
             raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
         if caller.user != before.user and not caller.user.is_superuser:
-            # The stream began while the cluster enforced no access control, which the command
-            # `orchestra cluster secure` has turned on since then.
+            # An "open" cluster treats callers without credentials as superusers, until the command `orchestra
+            # cluster secure` "closes" it. That has happened since the stream began.
             raise Unavailable("the cluster was closed: call again")
         # `credential` is the id of a stored credential, and is empty for any other.
         if caller.identity.credential:
@@ -238,6 +244,7 @@ class Gate:
         A client that retries immediately would otherwise keep the event loop busy with rejections.
         """
         try:
+            # Pass the name without the user's groups, since `CallerUsage` would not limit a superuser.
             self._rejections.count_request(User(user.name), time.monotonic())
         except TooManyRequests:
             await asyncio.sleep(random.uniform(*_REJECTION_DELAY_SECONDS))
@@ -284,7 +291,13 @@ class Gate:
             log.warning("refused a call", peer=source, method=method, why=error)
             extra_fields = {"annotations": {"reason": error.message}}
             self.audit.record(
-                method, source, _ANONYMOUS, _ANONYMOUS, _NO_ATTRIBUTES, code_of(error).name, extra_fields
+                method,
+                source,
+                user=_ANONYMOUS,
+                effective_user=_ANONYMOUS,
+                attributes=_NO_ATTRIBUTES,
+                code=code_of(error).name,
+                extra_fields=extra_fields,
             )
 
     def track_stream(self, task: "asyncio.Task[Any]", stream: OpenStream, epoch: int) -> None:
@@ -336,8 +349,8 @@ class Gate:
 def _bearer_token(metadata: Metadata) -> str:
     """Returns the call's bearer token, or "" if it sends none.
 
-    A value without the prefix `Bearer` is returned whole. That is how etcd's clients send a token, and any
-    other value then fails authentication as an invalid token.
+    A value without the prefix `Bearer` is returned whole, because etcd's clients send a bare token. A value
+    such as "Basic ..." is therefore rejected later as an invalid token.
     """
     values = dict(metadata)
     text = str(values.get(AUTHORIZATION) or values.get(_ETCD_TOKEN) or "")

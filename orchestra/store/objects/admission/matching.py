@@ -1,10 +1,11 @@
 """Matches a request against the rules and selectors of a webhook, an admission policy or a policy binding.
 
-A "form" (a `Resource`) is one API group and version in which a kind is served. With `matchPolicy:
-Equivalent`, a rule also matches a request that was made in another form of the same kind.
+The API may serve one kind in several groups or versions, such as autoscaling/v1 and autoscaling/v2. Each of
+these is a "form" of the kind, described by a `Resource`. With `matchPolicy: Equivalent`, a rule that names
+one form also matches requests for the others.
 
 `Attributes` describes the request, like Kubernetes' admission.Attributes. A selector's `everything` is true
-if it matches any labels.
+if the selector is empty, and so matches every object.
 """
 
 from collections.abc import Iterable, Sequence
@@ -91,7 +92,7 @@ class MatchSelectors:
         # `attributes.labels` has the label maps of the new and of the old object. One match is enough.
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False
-        # Whether the request is about a Namespace object, which is matched by its own labels.
+        # `form.stored` is the kind of the requested object. A Namespace is matched by its own labels.
         is_namespace = attributes.form.stored is NAMESPACE
         if self.namespaces.everything or not (is_namespace or attributes.namespace):
             return True
@@ -99,5 +100,5 @@ class MatchSelectors:
             uses_old_labels = attributes.subresource or attributes.operation == DELETE
             namespace = attributes.old if uses_old_labels else attributes.obj
         elif (namespace := await attributes.namespace_object()) is None:
-            raise not_found(NAMESPACE.resource, attributes.namespace)
+            raise not_found(resource=NAMESPACE.resource, name=attributes.namespace)
         return self.namespaces.matches(namespace.metadata.labels)

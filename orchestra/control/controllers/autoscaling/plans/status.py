@@ -1,8 +1,8 @@
 """Builds the status and the warning events of a HorizontalPodAutoscaler each time that it is evaluated.
 
 Measurements vary a little all the time. So this module also decides whether a new status differs enough from
-the stored one to be worth a write. The autoscaling controller and `decision.plan`, which chooses the number
-of replicas, fill an `AutoscalerReport`.
+the stored one to be worth a write. The autoscaling controller and `decision.py`, which chooses the number of
+replicas, fill an `AutoscalerReport`. A `ReasonAndMessage` is the tuple (reason, message).
 """
 
 import re
@@ -24,7 +24,7 @@ VALID_METRIC: Final = "ValidMetricFound"
 # value in the stored status.
 _NOISE_SHARE: Final = 0.05
 # How much an idle pod's usage varies, in thousandths of the resource's unit: 3 millicores, and 1 MiB.
-_NOISE: Final = {"cpu": 3, "memory": 1000 << 20}
+_NOISE: Final = {"cpu": 3, "memory": 1000 * 2**20}
 _MESSAGE_LENGTH_MAX: Final = 1024
 _NUMBERS: Final = re.compile(r"\d+")
 
@@ -80,7 +80,7 @@ class AutoscalerReport:
         self.status.lastScaleTime.CopyFrom(self._now)
 
     def rescale_failed(self, event: str, error: str) -> None:
-        """Reports that scaling the workload has failed. `event` describes the attempted change."""
+        """Reports that scaling has failed. `event` is a text such as "New size: 3; reason: ..."."""
         message = f"the HPA controller was unable to update the target scale: {error}"
         self.set(ABLE_TO_SCALE, ("FailedUpdateScale", message), holds=False)
         self.warnings.append(("FailedRescale", f"{event}; error: {error}"))
@@ -101,23 +101,24 @@ def _significant_parts(status: v2.HorizontalPodAutoscalerStatus) -> object:
     conditions: list[object] = []
     for condition in status.conditions:
         if condition.reason == VALID_METRIC:
-            # The message names the metric that asks for the most replicas, which alternates while the
-            # workload is idle.
+            # Ignore the message, which names the metric that asks for the most replicas. For an idle
+            # workload, noise decides which metric that is.
             conditions.append((condition.type, VALID_METRIC))
         elif condition.reason in (TOO_FEW[0], WITHIN_RANGE[0]):
-            # These are the reasons TooFewReplicas and DesiredWithinRange. The recommended number of replicas
-            # of an idle workload varies around minReplicas, so they count as equal.
+            # Treat the reasons TooFewReplicas and DesiredWithinRange as equal. For an idle workload, noise
+            # decides whether the recommended number of replicas is below minReplicas or reaches it.
             conditions.append((condition.type, ""))
         else:
             conditions.append(
                 (condition.type, condition.status, without_numbers((condition.reason, condition.message)))
             )
-    # Which metrics there are, without their current values.
+    # Which metrics there are, without their current values. Apart from `type`, a MetricStatus has one field
+    # set, such as `resource` or `pods`, whose content identifies the metric.
     metrics = [
-        (source.name, [value for field, value in named.ListFields() if field.name != "current"])
+        (source_field.name, [value for field, value in source.ListFields() if field.name != "current"])
         for each in status.currentMetrics
-        for source, named in each.ListFields()
-        if source.name != "type"
+        for source_field, source in each.ListFields()
+        if source_field.name != "type"
     ]
     return status.currentReplicas, status.desiredReplicas, status.lastScaleTime, metrics, conditions
 
@@ -145,12 +146,14 @@ def _has_value_changed(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.Metr
     if not after.HasField("averageUtilization"):
         target = parse_quantity(getattr(source.target, field).string).milli()
         return not is_slight and abs(new_milli - old_milli) > _NOISE_SHARE * max(target, abs(old_milli))
-    # Utilization is usage divided by requests, so it also changes when the pods' requests do. That is not
-    # noise. This tests that the requests are unchanged: utilization / usage is as before, up to rounding.
-    is_slight &= (
+    # Utilization is usage divided by the pods' resource requests, and a change of the requests is not noise.
+    # They are unchanged if utilization / usage is the same before and after. The two fractions are compared
+    # by cross-multiplying, with a tolerance because utilization is a whole percentage.
+    are_requests_unchanged = (
         abs(after.averageUtilization * old_milli - before.averageUtilization * new_milli)
         <= old_milli + new_milli
     )
+    is_slight = is_slight and are_requests_unchanged
     scale = max(source.target.averageUtilization, before.averageUtilization)
     moved = abs(after.averageUtilization - before.averageUtilization)
     return not is_slight and moved > max(1, _NOISE_SHARE * scale)

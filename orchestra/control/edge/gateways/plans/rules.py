@@ -56,15 +56,16 @@ class RouteRules:
         self._ref = route.ref
         self._inputs = inputs
         self._is_grpc = route.ref.kind == GRPC_ROUTE
-        # The RE2 instructions of the patterns compiled so far.
+        # The total size of the route's patterns so far, in instructions of the regex library RE2.
         self._instructions = 0
         # Why a pattern of the rule that is being read is invalid, or "".
         self._pattern_error = ""
         # The encoded proxy rules, each with its precedence as the Gateway API defines it.
         self.rules: list[RankedRule] = []
-        # The size of the encoded rules, in bytes. HOST_BYTES_MAX is the limit for all rules of a host name.
+        # The size of the encoded rules, in bytes. It must not exceed HOST_BYTES_MAX.
         self.size = 0
-        # The route's condition ResolvedRefs: true, or else false for the first reference that cannot be used.
+        # The route's status condition ResolvedRefs. It starts as true (RESOLVED). The first
+        # UnresolvedReference replaces it with the false condition that this exception carries.
         self.resolved = RESOLVED
         # For each rule that is invalid or unsupported, and therefore answers 500: its field path and why.
         self.dropped: list[str] = []
@@ -86,7 +87,7 @@ class RouteRules:
             # `_match` has replaced each invalid pattern with a valid one that matches more. All requests that
             # the rule may have been meant for thus get 500.
             for match, original in zip(matches, match_specs, strict=True):
-                self._add_rules([match], routes.Rule(), widens=original.get("path", {}).get("value", ""))
+                self._add_rules([match], routes.Rule(), user_path=original.get("path", {}).get("value", ""))
             raise _Unsupported(self._pattern_error)
         try:
             action = self._action(spec, all(each.path.type == routes.Match.PREFIX for each in matches))
@@ -99,20 +100,20 @@ class RouteRules:
         self._add_rules(matches, action)
 
     def _add_rules(
-        self, matches: Iterable[routes.Rule], action: routes.Rule, widens: str | None = None
+        self, matches: Iterable[routes.Rule], action: routes.Rule, user_path: str | None = None
     ) -> None:
         """Adds a proxy rule with the same action for each match.
 
-        widens: None, unless the rule has an invalid pattern. It is then the original text of the match's
-            path. Precedence among path patterns depends on their length, and `rank_rule` takes the length
-            of this text, so that replacing an invalid pattern does not change it.
+        user_path: the path as the user wrote it. It is passed only for a rule in which an invalid pattern was
+            replaced by a wider one. A longer path pattern takes precedence over a shorter one, and the rule
+            must rank by the length of the user's pattern, not by that of the replacement.
         """
         # `source` names the route that the rule comes from, as KIND/NAMESPACE/NAME.
         action.source = str(self._ref)
         action.grpc = self._is_grpc
         for rule in matches:
             rule.MergeFrom(action)
-            self.rules.append(rank_rule(rule, widens=widens))
+            self.rules.append(rank_rule(rule, widens=user_path))
             self.size += len(self.rules[-1].encoded)
             if self.size > HOST_BYTES_MAX:
                 raise RouteTooLarge(
@@ -149,7 +150,7 @@ class RouteRules:
         return routes.Rule(path=path, headers=self._named_matches(spec.get("headers", ()), ignores_case=True))
 
     def _segment(self, pattern: str) -> str:
-        """Converts the pattern of a gRPC service or method into a path segment's, without anchors."""
+        """Returns a pattern for the SERVICE or METHOD in a gRPC path, /SERVICE/METHOD. Drops ^ and $."""
         if not pattern or not self._is_valid(pattern):
             return _ANY_SEGMENT
         return f"(?:{pattern.removeprefix('^').removesuffix('$')})"
@@ -168,17 +169,16 @@ class RouteRules:
         ]
 
     def _match(self, kind: "routes.Match.Type.ValueType", value: str, name: str = "") -> routes.Match:
-        """Returns a Match. An invalid pattern is widened to all values that it might have matched."""
+        """Returns a Match. An invalid pattern is replaced by a valid one that matches more."""
         if kind == routes.Match.PATTERN and not self._is_valid(value):
-            # The replacement matches everything that begins with the literal text at the pattern's start.
+            # For example, the invalid `/api/(v1` becomes a pattern for everything that begins with `/api/`.
             value = pattern_for_prefix(literal_prefix(value))
         return routes.Match(type=kind, name=name, value=value)
 
     def _is_valid(self, pattern: str) -> bool:
         """Whether a pattern compiles. The rule's first error is stored in `_pattern_error`."""
         try:
-            # `is_searched=False` declares that no text will be matched against the compiled pattern here.
-            compile_pattern(pattern, self._count_instructions, is_searched=False)
+            compile_pattern(pattern, spend=self._count_instructions, is_searched=False)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)
             return False
@@ -207,7 +207,7 @@ class RouteRules:
                 _apply_filters(each, backend, has_prefix)
             except UnresolvedReference as error:
                 self._record_unresolved(error)
-                # A backend without a Service answers 500 for its share of the requests.
+                # The proxy answers 500 to the share of the requests that goes to this empty backend.
                 backend = routes.Backend()
             backend.weight = each.get("weight", 1)
             if backend.weight:
@@ -226,6 +226,7 @@ class RouteRules:
             )
         # A Service of another namespace needs a ReferenceGrant.
         self._inputs.check_grant(self._ref, ResourceRef(kind, namespace, name))
+        # This raises UnresolvedReference if the Service is missing, or cannot be a backend.
         service = self._inputs.backend(namespace, name)
         ports = {each.protocol: each for each in service.spec.ports if each.port == number}
         if (port := ports.get("TCP")) is None:
@@ -249,7 +250,7 @@ def _timeout_ms(timeouts: Json) -> int:
 
 
 def _apply_filters(spec: Json, target: routes.Rule | routes.Backend, has_prefix: bool) -> None:
-    """Puts the filters of a rule or of a backend into its message.
+    """Translates the `filters` in the spec of a rule or of a backendRef, and writes them into `target`.
 
     Raises: _Unsupported for a known filter that the proxy lacks, and UnresolvedReference for an unknown one.
         An unknown filter is not simply skipped, because it might do authentication, for example.

@@ -1,16 +1,17 @@
 """The input (`VolumeObserved`) and the output (`CopyStep`) of the plans that copy a volume between nodes.
 
-The *plans* are functions without I/O that choose a controller's next step for a volume. See
-docs/volume-copies.md for the feature. The plans use these terms:
+Unlike Kubernetes, Orchestra itself can move, snapshot and replicate a volume that is on a node's disk; see
+docs/volume-copies.md. The *plans* are functions without I/O that choose the controller's next step for a
+volume. They use these terms:
 
 - The *record* (`Copies`) is an annotation of the PersistentVolume. It lists the snapshots, the replica, the
   pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
 - The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
 - To *install* a copy is to make it the volume's data on its node.
-- A *job* is work that agents do by running commands, and that is retried with its own back-off. It has a name
-  such as "replica" or "task/ID", and is unrelated to Kubernetes Jobs.
-- The *leading master* is the master that runs the controllers. A node is *lost* while its agent is not
-  connected to it.
+- A *job* (no Kubernetes Job) is a sequence of commands for the node agents, Orchestra's kubelets. Failures
+  and the back-off are tracked by the job's name, such as "replica" or "task/ID".
+- The *leading master* is the control plane server that runs the controllers. A node is *lost* while its agent
+  is not connected to that server.
 
 COPY_SECONDS and FAILOVER_SECONDS name parameters of a StorageClass: the interval between copies to the
 replica, and how long a node must be lost before a failover. REPLICATED_PARAMETERS has their defaults.
@@ -103,8 +104,8 @@ class Write:
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
-        # Increments the volume's version counter, an annotation. Nodes save the PersistentVolume object on
-        # their disks. If the cluster is restored from a backup, the counter shows which object is newer.
+        # Increments a counter in the volume's annotations. After the cluster's objects are restored from a
+        # backup, it shows whether a node has saved a newer version of this PersistentVolume on its disk.
         advance(volume, new_data=self.new_data)
 
 
@@ -142,8 +143,8 @@ class ColocationGroup:
     """The pods and volumes that must share a node with a volume, because one pod may mount several claims."""
 
     pods: Sequence[core.Pod]
-    # The other volumes of the group that Orchestra has provisioned. During a move, when the pods are deleted,
-    # they are found by the id of the task, which their records share.
+    # The group's other volumes that Orchestra has provisioned. During a move no pod may be left to link them,
+    # so this also includes the volumes whose records have the id of the same move task.
     others: Sequence["VolumeObserved"] = ()
     # The volumes of these pods that a user has created. They cannot be moved.
     user_volumes: Sequence[storage.PersistentVolume] = ()
@@ -165,8 +166,8 @@ class VolumeObserved:
     now_ns: int
     # The wall clock, in seconds since the epoch.
     wall_seconds: int
-    # How long a lost node may keep running pods that have the annotation orchestra.dev/at-most-one: "true".
-    # After this time its agent stops them, so that their replacements can safely start on another node.
+    # The fencing timeout, which involves no Lease object. An agent that has been disconnected for this long
+    # kills its pods that are annotated orchestra.dev/at-most-one: "true", so that they can be replaced.
     lease_ns: int
     # The consecutive failures, by job.
     failures: Mapping[str, JobFailures] = field(default_factory=dict)
@@ -174,20 +175,21 @@ class VolumeObserved:
     replicated_ns: int | None = None
     # Whether so many other volumes are being replicated that this one has to wait.
     is_replication_limit_reached: bool = False
-    # When the replication of `replicated_ns` began.
+    # When that last replication began.
     replication_begun_ns: int | None = None
-    # When this leading master last saw a pod of the volume end, or replaced the volume's data.
+    # When a pod that uses the volume last ended, or the volume's data was last replaced. The replica may lack
+    # data unless a replication has begun since. None if this leading master has seen neither happen.
     pod_ended_ns: int | None = None
     # The nodes that had no disk space for the replica.
     full_nodes: Collection[str] = ()
     # Returns whether a node's agent has announced that it or its machine is stopping.
     is_leaving: Callable[[str], bool] = lambda node: False
-    # Whether the volume's node has not connected since all masters were shut down gracefully. It has then
-    # probably been shut down too, and has not crashed.
+    # Whether the whole control plane was shut down gracefully, and the volume's node has not connected since
+    # it restarted. The node was then probably switched off on purpose too, and has not crashed.
     is_absent_after_planned_stop: bool = False
     # Computes `group`. If this is None, the group consists of this volume and its pods only.
     find_group: Callable[[], ColocationGroup] | None = None
-    # Returns the scheduler's reason why these pods do not fit on a node, or "" if they do.
+    # Returns "" if the scheduler would fit all these pods on the node. Otherwise: 'pod "NAME" (REASON)'.
     why_unplaced: Callable[[Sequence[core.Pod], core.Node], str] = lambda pods, node: ""
 
     @property
@@ -206,12 +208,12 @@ class VolumeObserved:
         return COPY_SECONDS in self.parameters
 
     def parameter_ns(self, name: str) -> int:
-        """Returns a duration from the parameters of the volume's StorageClass, or its default."""
+        """Returns a duration from the StorageClass's parameters, or its default if it is unset or invalid."""
         return (seconds_of(self.parameters.get(name, "")) or int(REPLICATED_PARAMETERS[name])) * NS_PER_SECOND
 
     def dead_at_ns(self, lost_since_ns: int) -> int:
-        """Returns when a node that was lost at this time counts as dead. Its lease has expired by then."""
-        # `safe_after_ns` adds margins to the lease, for clock drift and for killing the pods.
+        """Returns when a node that was lost at this time counts as dead, which allows a failover."""
+        # `safe_after_ns` adds margins to the fencing timeout, for clock drift and for killing the pods.
         return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(self.lease_ns))
 
     @property
@@ -254,7 +256,7 @@ class VolumeObserved:
     def copy_commands(self, sender: str, source: str, receiver: str, target: str) -> Commands:
         """Builds the commands that copy the folder `source` on `sender` to the folder `target` on `receiver`.
 
-        If `target` is empty, the receiver keeps the files as unfinished work, for a later copy to reuse.
+        If `target` is "", the receiver only stores the files temporarily, so that the next copy sends less.
         """
         if sender == receiver:
             return self.command(sender, CopyCommand.COPY, source=source, target=target)
@@ -271,12 +273,11 @@ class VolumeObserved:
     def new_snapshot(self, name: str, node: str, task: str) -> Copy:
         """Returns the record entry of a new snapshot. `task` is the id of the task that creates it.
 
-        The folder's name ends with that id, and so is unique. Otherwise, after the cluster's objects were
-        restored from a backup, a new snapshot could overwrite an older one that the record no longer lists.
+        The folder's name ends with that id, so that the snapshot never overwrites an older one of the same
+        name. Such a folder can exist without a record entry after the cluster was restored from a backup.
         """
-        return Copy(
-            name, node, f"{SNAPSHOTS_FOLDER}/{name.removesuffix(f'-{task}')}-{task}", self.wall_seconds
-        )
+        folder = f"{SNAPSHOTS_FOLDER}/{name.removesuffix(f'-{task}')}-{task}"
+        return Copy(name=name, node=node, folder=folder, time=self.wall_seconds)
 
     def why_unfit(self, node: core.Node) -> str:
         """Returns why the volume's pods could not follow it to a node now, or "" if they could."""
@@ -288,8 +289,8 @@ class VolumeObserved:
 
     def why_unschedulable(self, node: core.Node) -> str:
         """Returns why the scheduler would not place all pods of the group on a node, or "" if it would."""
-        why = self.why_unplaced(self.group.pods, node)
-        return f"cannot take {why}" if why else ""
+        pod_and_reason = self.why_unplaced(self.group.pods, node)
+        return f"cannot take {pod_and_reason}" if pod_and_reason else ""
 
     def why_ruled_out(self, node: core.Node, *, include_transient_taints: bool = False) -> str:
         """Returns the selector, taint or unreachable volume that excludes a node for the group, or ""."""
