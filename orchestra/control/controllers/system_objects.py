@@ -33,7 +33,7 @@ class SystemObjectsReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` reads and writes API objects. The queue uses its random number generator, `rng`.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._caches: dict[Kind, Informer] = {
             kind: context.informers.of(kind) for kind in (NAMESPACE, PRIORITY_CLASS)

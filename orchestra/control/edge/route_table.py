@@ -28,8 +28,8 @@ from orchestra.objects.network.path_patterns import RuleOutline, literal_start, 
 from orchestra.pb import routes_v1_pb2 as routes
 
 # The limits of one host at one front. They keep a piece far below the size limit of a gRPC message.
-HOST_RULES_MAX: Final = 10_000
-HOST_BYTES_MAX: Final = 2 * 1024 * 1024
+RULES_PER_HOSTNAME_MAX: Final = 10_000
+BYTES_PER_HOSTNAME_MAX: Final = 2 * 1024 * 1024
 
 # The protocol to a backend, by its Service port's appProtocol in lower case. H2C is HTTP/2 without TLS.
 BACKEND_PROTOCOLS: Final = {
@@ -395,7 +395,10 @@ def _merge_host_parts(
     for source, part in parts:
         host.ends_search |= part.ends_search
         needed = sum(len(rule.encoded) for rule in part.rules)
-        if size + needed > HOST_BYTES_MAX or len(candidates) + len(part.rules) > HOST_RULES_MAX:
+        if (
+            size + needed > BYTES_PER_HOSTNAME_MAX
+            or len(candidates) + len(part.rules) > RULES_PER_HOSTNAME_MAX
+        ):
             conflicts[source] = [RouteConflict(key, "")]
             continue
         size += needed

@@ -100,7 +100,7 @@ class SshClusterClient:
         items = json.loads(await self.run("get", kind.plural, *arguments, "-o", "json"))["items"]
         decoded = (from_manifest(item, strict=False) for item in items)
         # `kind.message` is the protobuf class of the kind's objects.
-        return [obj for obj, _violations in decoded if isinstance(obj, kind.message)]
+        return [obj for obj, _unknown_fields in decoded if isinstance(obj, kind.message)]
 
     async def get_nodes(self) -> "dict[str, core.Node]":
         """Returns all nodes by name."""

@@ -157,14 +157,14 @@ def charged_to(spend: Spend) -> Iterator[None]:
         _SPEND.reset(token)
 
 
-def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bool = True) -> Pattern:
+def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: bool = False) -> Pattern:
     """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
     spend: is called with the cost of each stage of compiling, in instructions. Before slow work, it is
         called with _USUAL_INSTRUCTIONS_MAX. On the event loop this exceeds the budget on purpose: `spend`
         raises, and the caller starts again in a thread. Slow work is compiling with the large memory limit,
         or waiting for the worker on the event loop.
-    is_searched: False if the caller only checks that the pattern is valid. On the event loop, a pattern that
+    only_validate: True if the caller only checks that the pattern is valid. On the event loop, a pattern that
         would go to the worker is then compiled in this process, and does not force the caller into a thread.
     """
     spend = spend or _SPEND.get()
@@ -177,10 +177,10 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, is_searched: bo
     spend(len(pattern) + classes * _INSTRUCTIONS_PER_CLASS)
     try:
         result = _compile_usual(pattern)
-        if is_searched and isinstance(result, _WorkerPattern) and _is_on_event_loop():
+        if not only_validate and isinstance(result, _WorkerPattern) and _is_on_event_loop():
             spend(_USUAL_INSTRUCTIONS_MAX)
     except _NeedsThread:
-        if is_searched:
+        if not only_validate:
             spend(_USUAL_INSTRUCTIONS_MAX)
         result = _compile(pattern, _USUAL_BYTES)
     except ImportError as missing:

@@ -5,11 +5,11 @@ serves Services at addresses in this block. Several agents may run on one machin
 by binding an abstract Unix socket, which the kernel releases when the process ends. LOOPBACK_BLOCKS is the
 range of the possible numbers.
 
-While the proxy listens on a port at any address, no program can bind that port at 0.0.0.0. So before a pod
-that needs one particular port of the node starts, its agent connects to the Unix sockets of all agents on the
-machine, including its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. HOST is the
-hostIP of the container's port, or else the node's IP address. Each agent makes its proxy stop listening on
-that port, and then closes the connection.
+A program cannot bind 0.0.0.0:PORT while a proxy listens on 127.x.y.z:PORT. So before a pod that needs one
+particular port of the node starts, its agent connects to the Unix sockets of all agents on the machine,
+including its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. Each agent closes
+all of its proxy's listeners with that port and protocol, and then closes the connection. HOST is the address
+at which the pod will be reachable: the hostIP of the container's port, or else the node's IP address.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class LoopbackBlock:
         )
 
     async def serve(self, free_port: Callable[[ProxyPort], Awaitable[None]]) -> None:
-        """Calls `free_port` with each address and port that a pod asks for. Runs until it is cancelled."""
+        """Calls `free_port` for each request from an agent. Runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         while True:
             # The loop waits on a copy of the socket, because `close` may be called meanwhile.

@@ -1,9 +1,10 @@
 """Reserves a port of the node for each port that a pod's containers declare.
 
-A port with a hostPort gets exactly that port. For any other port of a pod that shares the node's network, the
-agent (the node's daemon, like the kubelet) chooses a free port, and tells the program through its PORT
-variable. Several nodes, each with its own agent, may share one machine and its ports. `network_attachment.py`
-calls this module.
+A port with a hostPort gets exactly that port. For a pod with an IP address of its own, the caller
+(`network_attachment.py`) passes only such ports. But unlike Kubernetes, Orchestra also runs on nodes that
+give pods no IP addresses, where all pods share the node's network. There the node agent chooses a free port
+for every other declared port, and tells the program through its PORT variable. Several nodes, each with its
+own agent, may share one machine and its ports.
 
 Some programs are assumed to listen on their containerPort, whatever port the agent chooses: an image's own
 entrypoint (the container has no `command`), and a program whose `env` sets PORT to the containerPort.

@@ -68,7 +68,7 @@ class AggregatedApis:
         self.on_kind_listed: Callable[[RemoteKind], None] = lambda kind: None
         # Called for each object that leaves the cache because its kind is no longer watched.
         self.on_unwatched: Callable[[RemoteObject], None] = lambda obj: None
-        self._rng = context.objects.rng
+        self._rng = context.rng
         # The discovered kinds, by the name of the APIService.
         self._kinds: dict[str, tuple[RemoteKind, ...]] = {}
         # The watched version of each kind, by API group and kind name.

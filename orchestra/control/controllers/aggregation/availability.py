@@ -65,7 +65,7 @@ class AvailabilityReconciler:
     def __init__(
         self, context: ControllerContext, apis: AggregatedApis, scale_to_zero_index: ScaleToZeroIndex
     ) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         # Writes objects, and remembers the writes so that the next reconcile can wait for the cache.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock

@@ -45,7 +45,7 @@ class LocalApisReconciler:
     """Reconciles all Local APIServices together, under a single queue key."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._api_services = context.informers.of(API_SERVICE)
         self.informers = (self._api_services,)

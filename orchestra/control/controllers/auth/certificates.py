@@ -72,7 +72,7 @@ class SigningReconciler:
     """Signs approved CertificateSigningRequests, and deletes old ones. Its keys are their names."""
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._authority = authority
         self._clock = context.clock
         # Remembers each write, so that the next reconcile can wait until the informer's cache has it.
@@ -139,7 +139,7 @@ class RootCaReconciler:
     """
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._authority = authority
         self._objects = context.objects
         self._namespaces = context.informers.of(NAMESPACE)

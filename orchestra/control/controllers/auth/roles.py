@@ -28,7 +28,7 @@ class RolesReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` is the API's object store. Its random generator adds jitter to the retry delays.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self.informers = (
             context.informers.of(CLUSTER_ROLE),

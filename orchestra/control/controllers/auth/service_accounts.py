@@ -23,7 +23,7 @@ class ServiceAccountsReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # The random generator adds jitter to the queue's retry delays.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._namespaces = context.informers.of(NAMESPACE)
         self._accounts = context.informers.of(SERVICE_ACCOUNT)

@@ -43,7 +43,7 @@ class TokenSecretsReconciler:
     """Fills, renews and deletes token Secrets. `authority` is the cluster's CA, which also signs tokens."""
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._authority = authority
         # Writes objects and remembers their revisions, so that `wait_until_cached` can wait until the
         # informer's cache shows this controller's earlier writes of a Secret.

@@ -84,7 +84,7 @@ class AutoscalersReconciler:
     """Reconciles each autoscaler every 15 s, and at once when usage spikes or its target or pods change."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(retry_limit_ms=SYNC_SECONDS * 1000, rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(retry_limit_ms=SYNC_SECONDS * 1000, rng=context.rng)
         self.controller = Controller("horizontal-pod-autoscaler", self, context.settings.workers)
         self._context = context
         self._recorder = context.recorder("horizontal-pod-autoscaler")

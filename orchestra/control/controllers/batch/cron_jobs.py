@@ -37,7 +37,7 @@ class CronJobsReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `rng` is the source of the random jitter in the queue's retry delays.
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("cronjob-controller")

@@ -45,7 +45,7 @@ class StrayPodsReconciler:
     """Removes the tracking finalizer from pods whose Job is gone, has finished, or no longer owns them."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._jobs = context.informers.of(JOB)
         self._pods = context.informers.of(POD)
@@ -114,7 +114,7 @@ class ExpiredJobsReconciler:
     """Deletes Jobs ttlSecondsAfterFinished after their end."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
         self._jobs = context.informers.of(JOB)

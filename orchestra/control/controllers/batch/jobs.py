@@ -84,9 +84,9 @@ class JobsReconciler:
     """Runs the pods of every Job until it has succeeded or failed."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
-        self._rng = context.objects.rng
+        self._rng = context.rng
         # Writes to the store, and remembers for which Job each write was made.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         # `Dependents` queues a Job whenever the Job or one of its pods changes. It also adopts and releases

@@ -64,7 +64,7 @@ class DefinitionsReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `rng` is the random generator for the jitter of retries.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
         # A lock for each API group, so that two definitions never get the same name concurrently.
@@ -141,7 +141,7 @@ class CleanupReconciler:
     """
 
     def __init__(self, context: ControllerContext, is_collecting: Callable[[Kind], bool]) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
         self._is_collecting = is_collecting

@@ -7,6 +7,7 @@ A *cooldown* is a time after a reconcile during which the same key is not reconc
 arrive meanwhile are then handled by a single reconcile.
 """
 
+import random
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import field
 from typing import Protocol, TypeVar
@@ -103,6 +104,11 @@ class ControllerContext:
     selections: PodSelectorIndex = field(init=False)
     # Detects periods in which very many pods change, so that controllers can reconcile less often.
     bursts: PodBursts = field(init=False)
+
+    @property
+    def rng(self) -> random.Random:
+        """The random number generator for jitter and random choices. Simulations give it a fixed seed."""
+        return self.objects.rng
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "selections", PodSelectorIndex(self.informers.of(POD)))

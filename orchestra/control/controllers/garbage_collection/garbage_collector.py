@@ -71,7 +71,7 @@ class GarbageCollector:
     """The reconciler of the garbage collector. The keys of its queue are `ObjectKey`s."""
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
-        self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._apis = apis
         apis.on_change = self._changed

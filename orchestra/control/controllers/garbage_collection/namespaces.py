@@ -42,7 +42,7 @@ class NamespacesReconciler:
 
     def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self._apis = apis
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
         # The monotonic time at which each namespace got its deletionTimestamp. The entry is removed when the

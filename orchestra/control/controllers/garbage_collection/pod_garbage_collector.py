@@ -60,7 +60,7 @@ class PodGarbageCollector:
     """Removes pods whose node does not exist, deleted pods without a node, and the oldest finished pods."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("pod-garbage-collector")

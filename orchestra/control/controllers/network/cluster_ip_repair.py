@@ -43,7 +43,7 @@ class ClusterIpsReconciler:
     """Repairs the cluster IPs of Services and their IPAddress objects. The keys identify Services."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         # Its `record` method sends a Kubernetes Event, and has nothing to do with IPAddress records.
         self._recorder = context.recorder("ipallocator-repair-controller")

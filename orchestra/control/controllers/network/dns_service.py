@@ -29,7 +29,7 @@ class DnsServiceReconciler:
     """Keeps the Service kube-dns in the namespace kube-system."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         # Makes this controller's writes, and can wait until an informer's cache shows them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self.informers = (

@@ -130,7 +130,7 @@ class EndpointSlicesReconciler:
         self, context: ControllerContext, scale_to_zero_index: ScaleToZeroIndex, cut_off_nodes: CutOffNodes
     ) -> None:
         # `rng` is the source of the random jitter in the queue's retry delays.
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._now_ns = context.clock.monotonic_ns
         # Makes this controller's writes, and can wait until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)

@@ -49,7 +49,7 @@ class MirroringReconciler:
     """Fills or mirrors the Endpoints of each Service. The keys identify Services."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         # Makes this controller's writes, and can wait until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")

@@ -26,7 +26,7 @@ class IngressClassReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` reads and writes API objects. The queue uses its `rng` for the jitter of retries.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._classes = context.informers.of(INGRESS_CLASS)
         self._classes.subscribe(lambda old, new: self.queue.add(classes.OWN_CLASS))

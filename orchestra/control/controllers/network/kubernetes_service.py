@@ -56,7 +56,7 @@ class KubernetesServiceReconciler:
 
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
         # The random generator adds jitter to the delays of retries.
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         # `OwnWrites` writes objects, and can wait until the informers' caches show those writes.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters

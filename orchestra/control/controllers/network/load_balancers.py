@@ -67,7 +67,7 @@ class LoadBalancersReconciler:
     """
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         # The Service for which each address is reserved, until the cache shows the write or the write fails.
         self._reserved: dict[Address, Key] = {}

@@ -33,7 +33,7 @@ class UnenforcedPoliciesReconciler:
     """Warns about the pods of each node that cannot enforce policies. The keys are the names of nodes."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._now_ns = context.clock.monotonic_ns
         self._recorder = context.recorder("network-policy-controller")
         self._policies = context.informers.of(NETWORK_POLICY)

@@ -45,7 +45,7 @@ class NodeLifecycleReconciler:
     """
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.rng)
         self._context = context
         self._objects = context.objects
         # Tracks whether each node's agent is connected.

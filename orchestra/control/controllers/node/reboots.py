@@ -77,7 +77,7 @@ class RebootsReconciler:
         send_reboot: Callable[[str, Reboot], None],
         is_in_window: Callable[[int], bool],
     ) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("reboot-controller")

@@ -60,7 +60,7 @@ class EvictionsReconciler:
         cut_off: CutOffNodes,
         plan: Callable[[str], tuple[NodeObserved, NodePlan] | None],
     ) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.rng)
         self.informers = (context.informers.of(NODE), context.informers.of(POD))
         self._objects = context.objects
         self._clock = context.clock

@@ -21,7 +21,7 @@ class PolicyStatusReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `rng` is the source of the random jitter in the queue's retry delays.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         # The registry of all kinds that the API serves.
         self._kinds = context.objects.kinds
         # This makes the writes and remembers their revisions, so that a reconcile can wait until the cache

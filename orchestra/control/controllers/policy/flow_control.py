@@ -37,7 +37,7 @@ class FlowControlReconciler:
     """Reconciles all FlowSchemas and PriorityLevelConfigurations together."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         # All writes go through this, so that `wait_until_cached` can wait until the informers have seen them.
         # The first argument of its methods is the queue key that is being reconciled.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)

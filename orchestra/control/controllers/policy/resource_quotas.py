@@ -52,7 +52,7 @@ class QuotasReconciler:
     """
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._context = context
         # The informers that `_changed` is subscribed to.
         self._subscribed: WeakSet[Informer] = WeakSet()

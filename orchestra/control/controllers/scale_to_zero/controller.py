@@ -83,7 +83,7 @@ async def run(
     """Runs the controller and its surveys until cancelled."""
     reconciler = ScaleToZeroReconciler(context, scale_to_zero_index, service_use)
     try:
-        async with Supervisor(name="sleep", rng=context.objects.rng) as tasks:
+        async with Supervisor(name="sleep", rng=context.rng) as tasks:
             tasks.start("surveys", reconciler.surveys.run)
             controller = Controller(name="sleep", reconciler=reconciler, workers=context.settings.workers)
             tasks.start("controller", controller.run)

@@ -25,7 +25,7 @@ class AttributesClassesReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` is the store of API objects. `rng` is a random generator, for the retries' jitter.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         # Writes to the store, and lets the next reconcile wait until the informer's cache shows that write.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._classes = context.informers.of(VOLUME_ATTRIBUTES_CLASS)

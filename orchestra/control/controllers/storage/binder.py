@@ -47,7 +47,7 @@ class BinderReconciler:
     """
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("persistentvolume-controller")

@@ -26,7 +26,7 @@ class EphemeralVolumesReconciler:
     """Creates the missing claims of each pod's ephemeral volumes. The keys identify pods."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._recorder = context.recorder("ephemeral_volume")
         # The informers of pods, claims and volumes, with lookups between them such as `pods_using` a claim.

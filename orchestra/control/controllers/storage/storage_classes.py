@@ -31,7 +31,7 @@ class StorageClassesReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # The random generator adds jitter to the delays of retries.
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         # The store of API objects.
         self._objects = context.objects
         self._classes = context.informers.of(STORAGE_CLASS)

@@ -93,7 +93,7 @@ class VolumeCopiesReconciler:
     def __init__(
         self, context: ControllerContext, run_commands: RunCommands, why_unplaced: WhyUnplaced
     ) -> None:
-        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._context = context
         self._run_commands = run_commands
         # Remembers the revision of each write, so that a reconcile can wait until the caches show it.

@@ -56,7 +56,7 @@ class DaemonSetReconciler:
     """Keeps one pod of every DaemonSet on each of its nodes."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
         self._recorder = context.recorder("daemonset-controller")
         # Remembers this controller's writes, so that a reconcile can wait until the informers show them.

@@ -44,7 +44,7 @@ class DeploymentReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` is the API's object store. Its random generator adds jitter to the retry delays.
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._recorder = context.recorder("deployment-controller")
         self._clock = context.clock

@@ -63,7 +63,7 @@ class ReplicasReconciler:
     """Keeps the desired number of pods for every object of one kind."""
 
     def __init__(self, context: ControllerContext, kind: Kind[ReplicaSetLike]) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._kind = kind
         self._clock = context.clock
         # Makes the writes, and remembers them until the informers' caches show them.

@@ -52,7 +52,7 @@ class StatefulSetReconciler:
     """Keeps the pods, claims and revisions of every StatefulSet."""
 
     def __init__(self, context: ControllerContext) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._clock = context.clock
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         # This has the informers of StatefulSets (`owners`) and of pods (`cache`). It finds a set's pods, and

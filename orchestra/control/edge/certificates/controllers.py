@@ -62,7 +62,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     try:
         while True:
             redefined.clear()
-            async with Supervisor("certificates", rng=edge.context.objects.rng) as tasks:
+            async with Supervisor("certificates", rng=edge.context.rng) as tasks:
                 tasks.start("controllers", partial(_run_controllers, edge))
                 await redefined.wait()
     finally:
@@ -72,7 +72,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
 async def _run_controllers(edge: Edge) -> None:
     context = edge.context
     requesters = RequesterIndex(edge.table)
-    async with Supervisor("certificates", rng=context.objects.rng) as tasks:
+    async with Supervisor("certificates", rng=context.rng) as tasks:
         # The last two arguments connect to an ACME server, and resolve a host name in DNS.
         issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
         status = CertificateStatusReconciler(context, requesters, issuer.statuses)

@@ -83,7 +83,7 @@ class CertificateStatusReconciler:
         statuses: Mapping[SecretKey, CertificateStatus],
     ) -> None:
         # `context.objects` is the object store. Its random number generator `rng` adds jitter to retries.
-        self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.objects.rng)
+        self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.rng)
         # The caches that must be synced before the workers start. This reconciler reads none itself.
         self.informers: tuple[Informer, ...] = ()
         self._objects = context.objects

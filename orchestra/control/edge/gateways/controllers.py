@@ -91,7 +91,7 @@ class _PlannerLoop:
         self._namespaces = edge.context.informers.of(NAMESPACE)
         self._cidrs = edge.context.informers.of(SERVICE_CIDR)
         # The objects whose status may have to be written.
-        self._queue: WorkQueue[ResourceRef] = WorkQueue(rng=edge.context.objects.rng)
+        self._queue: WorkQueue[ResourceRef] = WorkQueue(rng=edge.context.rng)
         self._has_work = asyncio.Event()
         self._ports = TargetPorts()
         # Each Gateway, by the key of its Service.
@@ -126,7 +126,7 @@ class _PlannerLoop:
                     self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             caught_up()
-            async with Supervisor(name="statuses", rng=edge.context.objects.rng) as tasks:
+            async with Supervisor(name="statuses", rng=edge.context.rng) as tasks:
                 reconciler = GatewayStatusReconciler(edge, self._planner, self._caches, self._queue)
                 tasks.start("controller/gateway", Controller("gateway", reconciler, _WORKERS).run)
                 while True:

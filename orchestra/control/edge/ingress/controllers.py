@@ -36,7 +36,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
         for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
             subscriptions.callback(unsubscribe)
         # A Supervisor runs named tasks, and restarts a crashed one after a delay with jitter from `rng`.
-        async with Supervisor("ingress", rng=context.objects.rng) as tasks:
+        async with Supervisor("ingress", rng=context.rng) as tasks:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
             tasks.start("routing", Controller(name="ingress", reconciler=routing, workers=2).run)
             await routing.caught_up.wait()

@@ -55,7 +55,7 @@ class FrontsReconciler:
 
     def __init__(self, edge: Edge) -> None:
         # The random number generator adds jitter to the delays of retries.
-        self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.rng)
         self.informers = (*edge.front_services.informers, edge.secrets.informer)
         self._edge = edge
         self._recorder = edge.context.recorder("ingress-controller")

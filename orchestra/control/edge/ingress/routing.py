@@ -72,7 +72,7 @@ class RoutingReconciler:
     """Reconciles Ingresses into the route table. It never writes to the store, so no write delays a route."""
 
     def __init__(self, edge: Edge, fronts: FrontsReconciler, status: IngressStatusReconciler) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.rng)
         self._ingresses = edge.context.informers.of(INGRESS)
         self._classes = edge.context.informers.of(INGRESS_CLASS)
         self._services = edge.context.informers.of(SERVICE)

@@ -39,7 +39,7 @@ from orchestra.control.edge.ingress.translation import (
     source_of,
 )
 from orchestra.control.edge.proxies import FrontStatus
-from orchestra.control.edge.route_table import HOST_BYTES_MAX, HOST_RULES_MAX, RouteConflict
+from orchestra.control.edge.route_table import BYTES_PER_HOSTNAME_MAX, RULES_PER_HOSTNAME_MAX, RouteConflict
 from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
@@ -134,7 +134,7 @@ class IngressStatusReconciler:
     """Writes the status and Events of the Ingresses passed to `track()`. It never touches other Ingresses."""
 
     def __init__(self, edge: Edge) -> None:
-        self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.objects.rng)
+        self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.rng)
         self._ingresses = edge.context.informers.of(INGRESS)
         self._services = edge.context.informers.of(SERVICE)
         self.informers = (self._ingresses, self._services)
@@ -389,7 +389,7 @@ def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
         host = conflict.host.name or "all hosts"
         kind, _, name = conflict.winner.partition("/")
         if not conflict.winner:
-            limits = f"{HOST_RULES_MAX} rules or {HOST_BYTES_MAX >> 20} MiB"
+            limits = f"{RULES_PER_HOSTNAME_MAX} rules or {BYTES_PER_HOSTNAME_MAX >> 20} MiB"
             yield Problem(
                 "Conflict", f"The rules for {host} are left out: that host would have more than {limits}"
             )

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.control.edge.route_table import (
-    HOST_RULES_MAX,
+    RULES_PER_HOSTNAME_MAX,
     HostKey,
     HostPart,
     RouteConflict,
@@ -68,7 +68,7 @@ def test_another_spelling_does_not_take_a_path():
 
 
 def test_a_host_over_its_limit_leaves_out_the_younger_source():
-    table, many = RouteTable(), [rule("old", f"/{index}") for index in range(HOST_RULES_MAX - 1)]
+    table, many = RouteTable(), [rule("old", f"/{index}") for index in range(RULES_PER_HOSTNAME_MAX - 1)]
     table.put(SourceRoutes("Ingress/a/old", 1, {HOST: HostPart(many)}))
     table.put(
         SourceRoutes("Ingress/a/young", 2, {HOST: HostPart([rule("young", "/a"), rule("young", "/b")])})

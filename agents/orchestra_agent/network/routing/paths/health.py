@@ -88,7 +88,8 @@ class PathHealth:
         """Adds the next sample, and updates `fault`.
 
         `can_route_directly` means that pods' packets can be routed to the other node without the tunnel.
-        `has_no_usable_mtu` means that small probes pass, but packets as large as the minimum MTU do not.
+        `has_no_usable_mtu` means that small probes pass, but not even packets of the least MTU that IP allows
+        (576 bytes in IPv4, 1280 in IPv6).
         """
         if sample.is_silent:
             self._add_silent(sample, can_route_directly)

@@ -22,7 +22,12 @@ from orchestra.control.edge.gateways.plans.inputs import (
     UnresolvedReference,
 )
 from orchestra.control.edge.gateways.plans.patterns import INSTRUCTIONS_MAX
-from orchestra.control.edge.route_table import BACKEND_PROTOCOLS, HOST_BYTES_MAX, RankedRule, rank_rule
+from orchestra.control.edge.route_table import (
+    BACKEND_PROTOCOLS,
+    BYTES_PER_HOSTNAME_MAX,
+    RankedRule,
+    rank_rule,
+)
 from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.objects.network.path_patterns import literal_prefix, pattern_for_prefix
 from orchestra.objects.times import parse_duration_ns
@@ -115,9 +120,9 @@ class RouteRules:
             rule.MergeFrom(action)
             self.rules.append(rank_rule(rule, widens=user_path))
             self.size += len(self.rules[-1].encoded)
-            if self.size > HOST_BYTES_MAX:
+            if self.size > BYTES_PER_HOSTNAME_MAX:
                 raise RouteTooLarge(
-                    f"With a copy for each match, its rules have more than {HOST_BYTES_MAX} bytes"
+                    f"With a copy for each match, its rules have more than {BYTES_PER_HOSTNAME_MAX} bytes"
                 )
 
     def _record_unresolved(self, error: UnresolvedReference) -> None:
@@ -178,7 +183,7 @@ class RouteRules:
     def _is_valid(self, pattern: str) -> bool:
         """Whether a pattern compiles. The rule's first error is stored in `_pattern_error`."""
         try:
-            compile_pattern(pattern, spend=self._count_instructions, is_searched=False)
+            compile_pattern(pattern, spend=self._count_instructions, only_validate=True)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)
             return False

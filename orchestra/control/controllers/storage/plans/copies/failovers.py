@@ -9,7 +9,6 @@ the last copy, so it happens only if all of these hold:
 - A pod is waiting for the volume.
 - The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
   volumes that share pods with it, goes to one node. `observed.group.pods` are the pods of the group.
-  volumes.
 
 A volume's *record* (`Copies`) is an annotation of the PersistentVolume that describes its replica and the
 running operation, called a *task*. A failover is a task that starts directly in the last stage: *installing*,
