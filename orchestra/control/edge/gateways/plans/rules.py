@@ -67,7 +67,7 @@ class RouteRules:
         self._pattern_error = ""
         # The encoded proxy rules, each with its precedence as the Gateway API defines it.
         self.rules: list[RankedRule] = []
-        # The size of the encoded rules, in bytes. It must not exceed HOST_BYTES_MAX.
+        # The size of the encoded rules, in bytes. It must not exceed BYTES_PER_HOSTNAME_MAX.
         self.size = 0
         # The route's status condition ResolvedRefs. It starts as true (RESOLVED). The first
         # UnresolvedReference replaces it with the false condition that this exception carries.
