@@ -42,8 +42,8 @@ async def run_agent(
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
-            # Containers can share the node's file system, so the spawner hides /var/log/pods from them. It
-            # can hide only a folder that exists when it starts, so create the log folders first.
+            # A container without an image sees the node's file system, so the spawner hides /var/log/pods
+            # from it. Only a folder that exists when the spawner starts can be hidden, so create it first.
             node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or LiveSettings(settings), stop)
 

@@ -7,7 +7,7 @@ when this master wins. `leader/assembly.py` creates the runner.
 A term is one period of leadership of one master. Its guards are the comparisons that are added to each
 transaction, so that the store rejects the write once the term is over. An agent is Orchestra's kubelet, and
 the hub (`AgentHub`) holds the streaming session of each agent. A `Supervisor` runs named background tasks,
-and restarts those that crash. Its `forget` makes it stop listing a task once that task has finished.
+and restarts those that crash. After `forget(name)`, it omits that task from `status()` once the task ends.
 
 Unlike Kubernetes, Orchestra can scale a workload to zero while its Service is unused, and can keep copies of
 a local volume on other nodes.
@@ -111,7 +111,7 @@ class ControlPlane:
             authority,
             # Has the agents copy the data of volumes between nodes.
             run_commands=None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
-            # Returns why given pods would not fit on a given node.
+            # Returns why some pods could not move to a given node, or "" if they could.
             why_unplaced=self.scheduler.why_unplaced,
         )
         # A workload that scales to zero gets new pods each time it is scaled up again. Its pods share one
@@ -126,10 +126,13 @@ class ControlPlane:
             masters=masters,
             lease_ms=settings.node_lease_ms,
             eviction_grace_ms=settings.node_eviction_grace_ms,
-            service_use=self.controllers.service_use,  # Reports connections to Services, for scale-to-zero.
-            loads=self.controllers.context.loads,  # The measured load of pods, for autoscalers.
-            space=self.scheduler.space,  # The nodes' disk space for new volumes.
-            large_nodes=settings.large_nodes,  # A cluster with more nodes than this gets fewer heartbeats.
+            # These three receive the agents' reports: the traffic of Services (for scale-to-zero), the CPU
+            # and memory usage of pods (for autoscalers), and the nodes' free disk space (for new volumes).
+            service_use=self.controllers.service_use,
+            loads=self.controllers.context.loads,
+            space=self.scheduler.space,
+            # Above this number of nodes, agents connect to any master, which relays to the leader.
+            large_nodes=settings.large_nodes,
         )
         # The hub sends changes of Services and the like to all agents in batches, called rounds. It slows
         # them down during a "burst", which is a time in which the controllers create many pods at once.
@@ -217,7 +220,8 @@ class ControlPlane:
         if cluster:
             guards = self.objects.guarded_store.guards
             # The Unix time of the store's last restore from a backup, or None. Pods that were created after
-            # the backup may still serve traffic, so the hub tells the agents to keep them for a short while.
+            # the backup are missing from the store, but may still serve traffic. So the hub tells the agents
+            # to keep them running for a short while.
             self.hub.restored_ns = await self._retry(
                 partial(last_restore_ns, self.objects, self.informers, guards, cluster),
                 "whether the store was restored",
@@ -287,7 +291,7 @@ class LeaderRunner:
     - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters. A
       node that has not reconnected yet is then assumed to be shut down rather than crashed. This keeps its
       volumes from being replaced by their copies on other nodes, which may be older.
-    - `members` is the masters' Raft group, or None on etcd.
+    - `members` is the masters' Raft group, or None if the cluster's store is etcd.
     - `set_cold` tells the election whether this master's caches are still being filled, so that it can
       prefer another master.
     - `standby` runs while this master does not lead, and copies the leader's history of resource usage.

@@ -139,8 +139,8 @@ class WriteHandlers:
                 why = "Forbidden: may not be specified for non-apply patch"
                 raise invalid_options("PatchOptions", "force", why, "FieldValueForbidden")
             if len(await call.read_body()) > SMALL_BODY_BYTES:
-                # A small body needs no check. A larger one must not have more JSON values than an object of
-                # this kind may have. The store does not enforce that limit when it parses the patch.
+                # The store does not limit the number of JSON values in a patch, so check that here. A small
+                # body is cheap to parse in any case, and is not checked.
                 await call.decode_body(check_patch_json)
             patched = await self._objects.patch(
                 *object_key,
@@ -333,7 +333,7 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
         manager = "".join(filter(str.isprintable, program)) or "unknown"
     validation = call.field_validation(options_kind)
     parameters = tuple((each, call.query.text(each)) for each in _WEBHOOK_PARAMETERS if each in call.query)
-    # `call.resource` would raise on a route that has no stored kind, whereas this is then None.
+    # None on a route that has no stored kind.
     resource = call.route.resource
     # Terraform plans to remove any annotation that its configuration lacks. So the annotations that Orchestra
     # adds to objects are hidden from it, and are missing from its updates. `hidden` names them, so that the
@@ -341,11 +341,11 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,
-        # Validate exactly as Kubernetes does. Only Orchestra's own gRPC API and controllers are more lenient.
+        # Validate exactly as Kubernetes does.
         strict=True,
         unknown_fields=validation,
         warn=call.warn,
-        # The API group and version that the client uses, which may differ from the stored ones.
+        # The API group and version in which the store interprets a patch. The stored version may differ.
         view=resource,
         parameters=parameters,
         hidden_annotations=hidden,

@@ -52,9 +52,9 @@ async def kinds_to_prune(session: Session) -> list[Kind]:
                 f'invalid --prune-allowlist "{word}": write GROUP/VERSION/KIND, as core/v1/Secret'
             )
         group, version, name = word.split("/")
-        named = name if group in ("", "core") else f"{name}.{version}.{group}"
+        kind_name = name if group in ("", "core") else f"{name}.{version}.{group}"
         # The name is looked up among the built-in kinds first, and then among the cluster's custom kinds.
-        kinds.append(await with_custom_kinds(session, partial(parse_kind, named)))
+        kinds.append(await with_custom_kinds(session, partial(parse_kind, kind_name)))
     default_kinds = [BY_PLURAL[plural] for plural in _DEFAULT_RESOURCES.split()]
     # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but calls that deprecated.
     has_namespace_flag = session.settings.is_namespace_explicit

@@ -11,7 +11,8 @@ the folder is saved. The work is done in `hosts/local`, by these classes:
 
 Python cannot unload modules. So to free memory once the cluster is up and idle, this process "hibernates": it
 saves its state and calls exec to become a small program that only waits. The children keep running. When one
-of them exits, or there is other work, a second exec starts `up_resume.py`, which continues from that state.
+of them exits, on Ctrl-C, or when HAProxy must be downloaded, a second exec starts `up_resume.py`, which
+continues from the saved state.
 
 A `Session` is one run of a command, with its options and its output. `progress.say` prints a line that stays,
 and `progress.show` prints one that the next line overwrites.
@@ -141,12 +142,13 @@ def _load_manifests(session: Session) -> list[ApiObject] | None:
     from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
 
     # With `custom`, objects of unknown kinds are loaded as dictionaries. The next step parses them with the
-    # CustomResourceDefinitions that are among the same manifests.
+    # CustomResourceDefinitions that are among the same manifests. `remedy` is the advice in its errors.
     loaded = load(session.options.filename, recursive=session.options.recursive, custom=True)
     resolve_custom_objects(
         loaded, defined_kinds(loaded), remedy="add its CustomResourceDefinition to the files"
     )
     session.warn_all((*loaded.warnings, *loaded.problems))
+    # The command's server and namespace, from its flags and the user's configuration.
     settings = session.settings
     # Only the flag -n counts. The user's configured default namespace is meant for some other cluster.
     namespace = settings.namespace if settings.is_namespace_explicit else DEFAULT_NAMESPACE
@@ -181,7 +183,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
         ],
         # A temporary data directory is not removed if persistent volumes have data in it.
         keeps_volumes=True,
-        # With several masters, also start a load balancer that forwards one port to all of them.
+        # With several masters, also start a load balancer in front of them, as the cluster's API address.
         balanced=True,
         verbosity=options.v,
         report=progress.say,
@@ -201,8 +203,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
             maintain=partial(_maintain, *shared_arguments, stop),
         )
 
-    # This starts the cluster's processes, runs `work`, stops them, prints the outcome and returns the exit
-    # code.
+    # Starts the cluster's processes, runs `work`, stops them, prints the outcome and returns the exit code.
     return await run_and_report(cluster, progress, work)
 
 
@@ -266,7 +267,7 @@ async def _maintain(
             work = hibernate_when_idle(
                 cluster, haproxy, stop, began=progress.began, verbosity=session.options.v
             )
-        # Run both until one of them ends.
+        # `haproxy.run` downloads HAProxy once it is needed. Run both until one of them ends.
         await first_of(haproxy.run(client), work)
 
 
@@ -371,7 +372,7 @@ COMMANDS = (
             BUILDER,
             INCLUDE,
             PYTHON,
-            # Whether pods get Linux namespaces. With "host" they do not, and with "auto" they do if possible.
+            # "namespaces" runs pods in Linux namespaces, "host" does not, and "auto" does if possible.
             Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
         ),
         examples="""

@@ -18,7 +18,9 @@ class UsageCalls:
     async def node_usage(
         self, name: str = "", *, labels: str = "", timeout: float | None = None
     ) -> Sequence[metrics.NodeUsage]:
-        """Returns each node's usage and allocatable resources. `usage` is unset for a disconnected node.
+        """Returns each node's usage and allocatable resources.
+
+        The field `usage` is unset for a node that is not connected to the control plane.
 
         Raises: NotFound for an unknown name.
         """

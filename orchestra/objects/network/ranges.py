@@ -38,7 +38,7 @@ POD_CIDRS: Final = "orchestra.dev/pod-cidrs"
 POD_CIDR_LIMITS: Final = "orchestra.dev/pod-cidr-limits"
 DOMAIN: Final = "orchestra.dev/cluster-domain"
 POOL: Final = "orchestra.dev/load-balancer-pool"
-# The previous values of POOL, kept while Services still have addresses from them. Without it, such an address
+# The previous values of POOL, kept while Services still have addresses from them. Otherwise such an address
 # would look as if another load balancer controller, such as MetalLB, had assigned it.
 FORMER_POOL: Final = "orchestra.dev/former-load-balancer-pool"
 
@@ -74,7 +74,7 @@ class ClusterRanges:
     domain: str = ""
     # The addresses for LoadBalancer Services, in the syntax of `parse_pool`.
     pool: str = ""
-    # Orchestra doubles a range in `pods` when it runs out of addresses, but not beyond these enclosing CIDRs.
+    # The CIDRs within which the ranges in `pods` may grow. Orchestra doubles a pod range when it is full.
     pod_limits: tuple[Network, ...] = ()
 
     @property

@@ -30,7 +30,7 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttributesClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        # The name must not be empty. In lower case, it must have the syntax of a label key.
+        # driverName must not be empty. In lower case, it must have the syntax of a label key.
         errors.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
         if not obj.parameters:
             errors.required("parameters", "must contain at least one key/value pair")

@@ -47,7 +47,7 @@ def no_credentials(request: object) -> Sequence[Attributes]:
 
 
 class Caller:
-    """The caller of the call that the current task serves.
+    """The client whose request the current task handles.
 
     This base class may do everything and records nothing. Its user, UNSECURED, is the superuser that stands
     for anonymous callers in a cluster without access control. `filters/guard.py` has the subclass for real
@@ -91,7 +91,7 @@ class Caller:
     async def require(self, attributes: Attributes) -> None:
         """Checks and audits a right beyond those that the method's `AccessRule` returned.
 
-        If the call is a stream, it is ended when the caller later loses this right.
+        If the request is a streaming call, the server ends it when the caller later loses this right.
         Raises: Denied.
         """
 

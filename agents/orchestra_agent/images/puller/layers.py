@@ -75,7 +75,7 @@ class _Download:
     def unpack(self, layer: ImageLayer, folder: Path) -> None:
         # The generator is closed here, or an error's traceback would keep the file open and its space in use.
         with closing(self._chunks()) as chunks:
-            # `thresholds` makes the unpacking fail too before the disk is so full that pods are evicted.
+            # With the node's eviction thresholds, `unpack` also fails before the disk gets too full.
             unpack(chunks, layer, folder, self._disk_budget.thresholds)
 
     def _chunks(self) -> Generator[bytes, None, None]:

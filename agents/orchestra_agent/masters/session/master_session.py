@@ -67,8 +67,8 @@ class MasterSession:
     on_unauthorized: is called when a master rejects the node's credentials.
     dial: connects to a master's address.
     wait_until_silent: returns once a master has stopped answering pings.
-    has_streams: returns whether calls for logs or exec are open on the connection, besides the session's
-    stream. A switch of masters would end them.
+    has_streams: returns whether calls for logs or exec are open on the connection. A switch of masters would
+    end them. The session's own stream does not count.
     registration: records what the masters last answered to the agent's registration and heartbeats.
     wall_ns: the clock of the agent's timestamps. Each message carries the time at which it is sent, so that
     the master can translate timestamps to its own clock.
@@ -92,7 +92,7 @@ class MasterSession:
         self._on_unauthorized = on_unauthorized
         rng = rng or random.Random()
         self._masters = MasterChooser(masters, rng)
-        # The stored addresses are added in the same way as those that a master announces in its Welcome.
+        # No Welcome has arrived yet: this call only adds the stored addresses to the configured ones.
         self._masters.on_welcome(stored_masters)
         self._dialer = MasterDialer(self._masters, dial, wait_until_silent, has_streams, self._warn_unreached)
         # Flags that ask the stream's sending task to act. The event `wake` makes that task look at them.
@@ -330,7 +330,7 @@ class MasterSession:
             log.info("redirected to the leading master", master=master, leader=refused.leader_address)
             return self._masters.on_redirect(refused.leader_address)
         # `taken` means that another agent, possibly dead, is registered under this node's name. `displaced`
-        # means that the other agent is certainly alive, so this agent has to stop its own pods.
+        # means that the other agent is certainly alive and keeps the name, so this agent stops its pods.
         self.registration.on_refusal(taken=refused.taken, displaced=refused.displaced)
         self._warn_once("refused by the master", master, refused.reason)
         return self._masters.on_refusal(int(refused.retry_after_ms))

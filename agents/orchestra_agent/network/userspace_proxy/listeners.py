@@ -51,7 +51,7 @@ class NodePortListeners:
         # The open ports. After an update, a wanted port is missing only if binding it has failed.
         self._servers: dict[ProxyPort, asyncio.Server | DatagramPort] = {}
         # The (host, port) pairs that the provider was last told to keep open; None before the first update.
-        self._kept: list[tuple[str, int]] | None = None
+        self._provider_addresses: list[tuple[str, int]] | None = None
         # The ports that could not be bound, each with the event loop time at which that was last reported.
         self._reported: dict[ProxyPort, float] = {}
         self._backoff = Backoff(200, 10_000, rng=rng)
@@ -64,7 +64,7 @@ class NodePortListeners:
     @property
     def ports(self) -> list[int]:
         """The ports that are listened on."""
-        return sorted(place.port for place in self._servers)
+        return sorted(proxy_port.port for proxy_port in self._servers)
 
     async def listen(self, ports: Collection[ProxyPort]) -> None:
         """Listens on these ports and no others."""
@@ -72,13 +72,13 @@ class NodePortListeners:
         await self._listen()
 
     async def move(self, address: str) -> None:
-        """Moves the node ports to a new address of the node. Open connections are left alone."""
+        """Rebinds the ports with an empty host to the node's new address. Open connections are left alone."""
         async with self._updating:
             if address == self._address:
                 return
             self._address = address
-            for place in [place for place in self._servers if not place.host]:
-                self._servers.pop(place).close()
+            for proxy_port in [proxy_port for proxy_port in self._servers if not proxy_port.host]:
+                self._servers.pop(proxy_port).close()
             if self._wanted:
                 await self._update()
 
@@ -93,10 +93,10 @@ class NodePortListeners:
         tcp_addresses = sorted(
             (host or self._address, port) for port, protocol, host in self._wanted if protocol == "TCP"
         )
-        if tcp_addresses != self._kept:
+        if tcp_addresses != self._provider_addresses:
             # The provider closes every socket that is not in this list, even one from before a restart.
             await self.sockets.close_others(tcp_addresses)
-            self._kept = tcp_addresses
+            self._provider_addresses = tcp_addresses
         failed = False
         for port in sorted(self._wanted - set(self._servers)):
             try:
@@ -113,30 +113,30 @@ class NodePortListeners:
         elif not failed:
             self._backoff.reset()
 
-    async def _open(self, place: ProxyPort) -> asyncio.Server | DatagramPort:
-        host = place.host or self._address
-        if place.protocol == "UDP" and self._receive is not None:
-            return self._receive(place, datagram_socket(host, place.port))
-        listening = await self.sockets.listen(host, place.port)
-        accept = partial(self._accept, place)
+    async def _open(self, proxy_port: ProxyPort) -> asyncio.Server | DatagramPort:
+        host = proxy_port.host or self._address
+        if proxy_port.protocol == "UDP" and self._receive is not None:
+            return self._receive(proxy_port, datagram_socket(host, proxy_port.port))
+        listening = await self.sockets.listen(host, proxy_port.port)
+        accept = partial(self._accept, proxy_port)
         return await asyncio.get_running_loop().create_server(accept, sock=listening, backlog=BACKLOG)
 
     def _listen_again(self) -> None:
         self._retry = None
         self._retry_task = asyncio.get_running_loop().create_task(self._listen())
 
-    async def _report(self, place: ProxyPort, error: OSError) -> None:
+    async def _report(self, proxy_port: ProxyPort, error: OSError) -> None:
         now = asyncio.get_running_loop().time()
-        if now - self._reported.get(place, -math.inf) < REPORT_AGAIN_S:
+        if now - self._reported.get(proxy_port, -math.inf) < REPORT_AGAIN_S:
             return
-        self._reported[place] = now
-        host = place.host or self._address
+        self._reported[proxy_port] = now
+        host = proxy_port.host or self._address
         why = error.strerror or str(error)
         if error.errno == errno.EADDRINUSE:
-            program = await asyncio.to_thread(program_on_port, host, place.port, place.protocol)
+            program = await asyncio.to_thread(program_on_port, host, proxy_port.port, proxy_port.protocol)
             why = f"{program or 'another program'} listens there"
-        log.warning("cannot listen on a node port", address=host, port=place.port, why=why)
-        self._on_port(place, why)
+        log.warning("cannot listen on a node port", address=host, port=proxy_port.port, why=why)
+        self._on_port(proxy_port, why)
 
     def stop_accepting(self) -> None:
         """Stops accepting connections. The caller must still call `close`."""

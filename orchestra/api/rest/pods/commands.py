@@ -77,7 +77,7 @@ class CommandHandlers:
         self._pod_streams = pod_streams
 
     async def exec(self, call: RestCall) -> None:
-        """Runs a command. As in Kubernetes, it keeps running if the client disconnects (`outlasts_call`)."""
+        """Runs a command. `outlasts_call` keeps it running if the client disconnects, as in Kubernetes."""
         query = call.query
         exec_request = streams.ExecRequest(
             command=query.all("command"), stdin=query.flag("stdin"), tty=query.flag("tty"), outlasts_call=True
@@ -87,7 +87,7 @@ class CommandHandlers:
     async def attach(self, call: RestCall) -> None:
         """Attaches to a container's main process.
 
-        As in Kubernetes, a client that closes its stdin is detached from the container (`detach_at_end`).
+        `detach_at_end` detaches the client from the container when it closes its stdin, as in Kubernetes.
         """
         await self._connect(call, streams.StreamRequest(attach=streams.AttachRequest(detach_at_end=True)))
 

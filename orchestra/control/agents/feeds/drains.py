@@ -10,8 +10,8 @@ kube-proxy does. On connecting, it gets a *snapshot* of all EndpointSlices, and 
   endpoint until the pod's replacement is ready. The caller decides which pods are stand-ins.
 - A pod's *drain* is the wait between its deletion and its stop. It has nothing to do with `kubectl drain`.
 - A pod is *drained* when it is no longer listed, and every connected agent has applied the version that
-  unlisted it. It is also drained at its deadline, after WAIT_NS_MAX. The deadline is later in a large
-  cluster, where the control plane limits the rate at which it sends changes to the agents.
+  unlisted it. It is also drained at its deadline, WAIT_NS_MAX after its drain began. The deadline is later in
+  a large cluster, where the control plane limits the rate at which it sends changes to the agents.
 """
 
 import heapq
@@ -64,7 +64,7 @@ class Drains:
 
     def __init__(self) -> None:
         self.version = 0
-        # The most recent version that unlisted a pod. When it rises, the caller sends the changes urgently.
+        # The most recent version that unlisted a pod. Such a change is sent to the agents with priority.
         self.last_withdrawal = 0
         # By pod uid: in how many slices the pod is ready, plus for how many Services it is a stand-in.
         self._listed: Counter[str] = Counter()
@@ -243,7 +243,7 @@ class Drains:
         return self._release(due)
 
     def _release(self, uids: Iterable[str]) -> list[tuple[str, str]]:
-        """Returns which of these pods are drained now, and queues the pods that wait only for agents."""
+        """Marks and returns those of these pods that are drained now. Queues those that wait for agents."""
         drained = []
         for uid in uids:
             if uid not in self._waiting or uid in self._listed:

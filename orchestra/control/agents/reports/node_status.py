@@ -34,7 +34,7 @@ class NodeStatusWriter:
         self._wake.set()
 
     async def run(self) -> None:
-        """Writes until cancelled; retries what cannot be written."""
+        """Writes reports until it is cancelled. A failed write is retried with the newest report."""
         # AUTHOR is a context variable with the user whom admission plugins see for this task's writes. Here
         # that is system:node:NAME, as for a kubelet.
         AUTHOR.set(node_author(self._node))

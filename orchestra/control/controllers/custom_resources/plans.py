@@ -26,8 +26,8 @@ _APPROVAL: Final = "api-approved.kubernetes.io"
 _CONFORMANT: Final = "KubernetesAPIApprovalPolicyConformant"
 _ACCEPTED: Final = "the initial names have been accepted"
 # The built-in kinds that are served but never stored, by API group. `built_in()` returns only the stored
-# ones. Each plural is derived as the lower-case kind plus "s". The metrics API's real plurals are `nodes` and
-# `pods`, so "Node" and "Pod" are listed too.
+# ones. `_built_in_name_keys` derives each plural as the lower-case kind plus "s". "Node" and "Pod" are no
+# kinds of the metrics API, but are listed to reserve its real plurals, `nodes` and `pods`.
 _UNSTORED: Final = {
     "authentication.k8s.io": ("SelfSubjectReview", "TokenReview"),
     "authorization.k8s.io": (

@@ -20,8 +20,9 @@ class ControllerSettings:
     # How long a lost node keeps its pods before they are evicted. An agent needs less time than this to
     # reconnect to another master.
     node_eviction_grace_ms: int = 400
-    # An agent that reaches no master for this long kills its StatefulSet pods. The controllers wait longer
-    # than this before they replace such a pod, so it never runs on two nodes. No Lease object is involved.
+    # An agent that reaches no master for this long kills its pods with the annotation
+    # `orchestra.dev/at-most-one: "true"`, as most StatefulSet pods have. The controllers wait longer than
+    # this before they replace such a pod, so it never runs on two nodes. No Lease object is involved.
     node_lease_ms: int = LEASE_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000
@@ -33,7 +34,7 @@ class ControllerSettings:
     # Normally a lost node's pods leave the EndpointSlices after each pod's status is written as not ready.
     # While at least this many nodes are lost, their pods are removed without waiting for those writes.
     many_lost_nodes: int = 16
-    # Above this rate of EndpointSlice writes, further changes of a Service's endpoints are batched.
+    # Above this rate of EndpointSlice writes in the whole cluster, further changes of endpoints are batched.
     slice_writes_per_second: int = 100
     # How many objects each controller reconciles at a time. The cluster's key-value store commits concurrent
     # writes together, which is faster than one by one.

@@ -32,7 +32,7 @@ ANY_ADDRESS = "0.0.0.0"
 _EXCERPT_BYTES_MAX = 8192
 # The cache is large because pods of thousands of templates may arrive interleaved, as after a loss of nodes.
 _SHAPES_KEPT = 8192
-# An invalid namespace name. A shape in this namespace is not matched by terms that name real namespaces.
+# An invalid namespace name, so that no pod affinity term that lists namespaces matches a shape in it.
 NO_NAMESPACE = " "
 
 _decode_affinity = lru_cache(256)(core.NodeAffinity.FromString)
@@ -77,7 +77,7 @@ class PodShape:
     tolerations: tuple[Toleration, ...] = ()
     # (protocol, address, port)
     host_ports: tuple[tuple[str, str, int], ...] = ()
-    # The uid of the pod's controller, or "".
+    # The uid of the pod's controller, or "". By default, the scheduler spreads the pods of one controller.
     owner: str = ""
     # The features that the pod needs from the node's container runtime, such as "privileged".
     isolation: tuple[str, ...] = ()
@@ -85,8 +85,9 @@ class PodShape:
     # the nodes that, unlike in Kubernetes, run all their pods in the host's network.
     needs_pod_network: str = ""
     # The name of a NetworkPolicy that selects the pod, or "". It keeps the pod off nodes that cannot enforce
-    # NetworkPolicies. It may be left empty for a pod that already has a node.
+    # NetworkPolicies. Callers need not fill it in for a pod that already has a node.
     policy: str = ""
+    # The container images. Nodes that already have them score higher.
     images: tuple[str, ...] = ()
     # The constraints from the pod's PersistentVolumeClaims, each as (names of the allowed nodes, rejection
     # reason for all other nodes). `shape_of` leaves this empty, and the caller fills it in.
@@ -207,7 +208,7 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
 def as_placed(shape: PodShape) -> PodShape:
     """Returns the shape to store once a pod has a node, which is the shape without node affinity.
 
-    The pods of a DaemonSet differ only in their node affinity, so that they can share one shape afterwards.
+    The pods of a DaemonSet differ only in their node affinity, so without it they share one shape.
     """
     return _interned_placed(replace(shape, affinity_bytes=b"")) if shape.affinity_bytes else shape
 

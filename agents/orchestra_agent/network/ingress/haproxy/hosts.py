@@ -18,9 +18,9 @@ An entry's value, its "target", is one of these. Words in capitals are placehold
 CHAIN is the level and a hash of the chain's conditions. HOSTHASH is a hash of `HOST:FRONT.LEVEL`.
 
 A chain is a list of conditional rules in the frontend, of which the first that matches wins. It is needed for
-matches that a map cannot express: patterns (regular expressions), methods, headers and query parameters. Only
-paths whose first rule has such conditions lead to a chain. Hosts with the same conditions share one chain.
-The variable txn.to holds a request's current target.
+matches that a map cannot express: patterns (regular expressions), methods, headers and query parameters. A
+path leads to a chain only if the first rule that can match it has such conditions. Hosts with the same
+conditions share one chain. The variable txn.to holds a request's current target.
 
 A "test" is one condition in HAProxy's ACL syntax. `path_tests` returns those for a rule's path, and
 `other_tests` those for its method, headers and query parameters. A rule is "unservable" if HAProxy cannot
@@ -184,9 +184,8 @@ def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
         if not rule.is_conditional:
             first_unconditional.setdefault(rule.key, number)
     direct: dict[str, str] = {}
-    # A request in the chain gets no further than the first rule without conditions that matches its path. For
-    # each path key, this has the highest such index among the chain's requests that the key matches. Later
-    # rules with that key could never apply, so they are left out of the chain.
+    # By path key: the index after which rules with that key can never apply, and are left out of the chain.
+    # They cannot apply because each request that they match has already matched a rule without conditions.
     last_needed: dict[str, int] = {}
     for key in first:
         covering = [each for each in _covering_keys(key) if each in first]
@@ -234,7 +233,7 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
 
 
 def _outline(original: routes.Rule, compiled: _Rule) -> RuleOutline:
-    """Returns what `serving_order` sorts a rule by: its source, and the literal start of its path."""
+    """Returns what `serving_order` needs: the rule's KIND/NAMESPACE/NAME and its path's literal prefix."""
     if compiled.is_widened:
         return RuleOutline(original.source, widened_prefix(original.path), is_widened=True)
     path = original.path.value

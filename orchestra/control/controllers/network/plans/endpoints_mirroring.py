@@ -31,7 +31,7 @@ SKIP_MIRROR_LABEL = "endpointslice.kubernetes.io/skip-mirror"
 FILLED_BY_LABEL = "endpoints.kubernetes.io/managed-by"
 FILLED_BY = "endpoint-controller"
 OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
-# The most addresses in an Endpoints object that the controller fills, and in each subset that it mirrors.
+# The limit on addresses. When filling, it applies to the whole Endpoints, and when mirroring, to each subset.
 ADDRESSES_MAX = 1000
 SUBSETS_MIRRORED_MAX = 100
 
