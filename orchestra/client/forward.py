@@ -67,9 +67,9 @@ class PortForward:
 
 
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remote: Exchange) -> None:
-    """Copies data in both directions between a local connection and a pod's port, until `remote` ends.
+    """Copies data in both directions between a local connection and a pod's port.
 
-    Each message that it sends to `remote` has at most PIECE_BYTES of data.
+    It returns when the API server ends the stream `remote`. It sends at most PIECE_BYTES of data per message.
     """
 
     async def send() -> None:

@@ -11,8 +11,8 @@ is Orchestra's web UI.
 
 A `RestCall` is a request as its handler sees it. A route holds the handlers of one resource, by verb. The
 attribute `call.route` exists only once a route has been found, hence the `hasattr` checks. `route.resource`
-is None unless the route serves objects from the store. If it does, `call.resource` is the same value, and
-`call.resource.stored` is the kind under which those objects are stored.
+is None unless the route serves objects from the store. `call.resource` is short for `call.route.resource`,
+and `call.resource.stored` is the kind under which those objects are stored.
 """
 
 import asyncio
@@ -122,7 +122,7 @@ class RestApi:
     def end_watches(self) -> None:
         """Ends the watches when the master loses contact with the others, because they would miss changes.
 
-        That includes streams of non-resource paths, such as the one with the dashboard's cluster summary.
+        It also ends the streams of non-resource paths, such as the dashboard's live cluster summary.
         """
         for task, call in self._streams.items():
             if call.target.verb == "watch" or not call.target.plural:
@@ -163,7 +163,7 @@ class RestApi:
             non_resource = self._routes.find_non_resource(target.path)
             is_stream = non_resource is not None and non_resource.is_stream
             if non_resource is not None and non_resource.checks_rights and target.verb == "get":
-                # The handler authorizes the caller itself.
+                # The gate only authenticates the caller, and the handler does the authorization.
                 rights = any_user
             if non_resource is None:
                 handler = _not_found
@@ -176,7 +176,8 @@ class RestApi:
                 # parsed only to reject a malformed value, as on all other paths.
                 call.query.seconds("timeout")
                 if gate is not None:
-                    # The user only selects the FlowSchema. Invalid credentials count as anonymous.
+                    # The user is needed only to select the FlowSchema. With invalid credentials, the request
+                    # counts as anonymous.
                     user = await context.public_user(gate)
                     _classify(gate, call, user, _right_from_url(target))
                 return await handler(call)
@@ -321,7 +322,7 @@ async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -
         error = Unauthorized(_NO_CREDENTIALS)
         gate.log_refusal(f"{request.method} {request.target:.500}", request.peer(), error)
         raise error
-    # `is_open(token)` returns whether the token belongs to a current login to the dashboard.
+    # Here `is_open` is about a session: it returns whether the token belongs to a current dashboard login.
     if is_from_browser(request) and not await BrowserSessions(gate.credential_cache).is_open(token):
         # `token_id` is empty unless the text has the format of Orchestra's tokens.
         if token_id(token):
@@ -344,8 +345,8 @@ def _required_rights(call: RestCall) -> Sequence[Attributes]:
 
 def _classify(gate: Gate, call: RestCall, user: User, right: Attributes) -> FlowClass:
     """Finds a request's FlowSchema and priority level, and records the response headers that name them."""
-    # A request such as a SelfSubjectAccessReview needs no authorization. The gate then passes a dummy `right`
-    # with only a `path`. FlowSchemas must still match the request's resource, so take that from the URL.
+    # A request such as a SelfSubjectAccessReview needs no authorization, so the gate passes a placeholder
+    # `right` that has only a `path`. FlowSchemas must still match its resource, so take that from the URL.
     flow_class = gate.flows.classify(user, _right_from_url(call.target) if right.path else right)
     call.flow_headers = flow_class.headers
     return flow_class

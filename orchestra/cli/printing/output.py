@@ -34,6 +34,7 @@ class OutputFormat(NamedTuple):
     name: str = ""
     # The template, or the spec of custom columns.
     argument: str = ""
+    # Whether a table or custom columns begin with a row of column names.
     headers: bool = True
     # Whether metadata.managedFields is printed.
     managed_fields: bool = False
@@ -133,7 +134,7 @@ def _columns_spec_from_file(text: str) -> str:
 
 
 def _check_template(format_name: str, argument: str) -> None:
-    """Raises UsageError for a wrong template."""
+    """Parses a template, only to raise UsageError if it is invalid."""
     from orchestra.cli.printing.columns import CustomColumns
     from orchestra.objects.syntax.jsonpath import Template
 

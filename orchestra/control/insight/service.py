@@ -67,6 +67,7 @@ class InsightLeader:
         self._usage = usage
         # The publisher keeps the state that all viewers of the overview share, and notifies them of changes.
         self.publisher = OverviewPublisher(sources, masters, objects)
+        # Adds marks to the history.
         self.marker = MarkRecorder(history, objects, self._hub.informers, masters.own_name)
         # Maps (caller, pod's uid, scheduler's message) to (expiry in the event loop's time, advice).
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
@@ -80,7 +81,7 @@ class InsightLeader:
             if interval_seconds:
                 sampler = UsageSampler(self._history, self._hub, self._objects.clock, interval_seconds)
                 supervisor.start("samples", sampler.run)
-            # This waits until `run` is cancelled, because it only reports tasks that are not restarted.
+            # Waits until `run` is cancelled. It would only report a task that had `restart=False`.
             await supervisor.wait_for_failure()
 
     def overview(self, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:

@@ -69,8 +69,8 @@ class Binder:
         except ApiError as error:
             log.warning("binding failed, retrying", pod=key, node=node, error=error)
             self._unassume(pod, key, error)
-            is_from_webhook_or_policy = error.is_from_review
-            if is_from_webhook_or_policy:
+            # `is_from_review` means that an admission webhook or admission policy has refused the write.
+            if error.is_from_review:
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
             # The pod leaves the queue only now, so that it is still queued if the write raises an exception.
@@ -81,8 +81,8 @@ class Binder:
 
     def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
         self._cache.assumed.discard(pod.metadata.uid)
-        # If an admission webhook or policy has refused the binding, the pod is certainly not bound. After any
-        # other error, this attempt or an earlier one may have bound it, so its resources stay reserved.
+        # If admission has refused the binding, the pod is certainly not bound. After any other error, such as
+        # a timeout, the write may still have taken effect, so the pod's resources stay reserved.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
         # With `unschedulable=False`, the pod is retried when its back-off ends, even if nothing has changed.
@@ -112,8 +112,8 @@ class Binder:
             self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
-        # `is_harmless` marks the victims that need no eviction: terminating pods, and pods that are not
-        # bound yet but have resources reserved on this node. The latter give up their reservation here.
+        # `is_harmless` marks the victims that need no eviction: terminating pods, and pending pods for which
+        # the scheduler has only reserved resources on this node. Those reservations are released here.
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
                 self._cache.release(victim.pod.metadata.uid)

@@ -5,8 +5,8 @@ platform with the versions of Python and of the C library, such as "3.11" and "g
 because Orchestra, unlike Kubernetes, can run an image that has only an application and no base image. Its
 container sees the node's file system, and uses the Python and the C library that are installed there.
 
-A `NodeTarget` can also describe what an image needs. A node `satisfies` that if it has the same version of
-Python, and the same or a newer version of the C library.
+A `NodeTarget` can also describe what an image needs. `target.satisfies(needed)` is true if the node has the
+needed architecture and version of Python, and the needed or a newer version of the C library.
 
 An `ImageTree` is an OCI manifest with its blobs, or an OCI index with its `images`.
 """
@@ -112,7 +112,7 @@ async def warnings_of(
     """Returns a warning for each kind of node that cannot run an image.
 
     `undeclared_needs` is a Python version or C library that the image needs, but that its index does not
-    record. A node that lacks it cannot tell, and so starts the image anyway. It is named in a warning too.
+    record. Nodes that lack it get a warning too, although they would try to start the image.
 
     Raises: OrchestraError, OSError.
     """
@@ -155,7 +155,7 @@ async def _incompatibility(image: ImageTree, node: TargetNode, undeclared_needs:
         return ""
     # `member` reads a field of a JSON object, and checks its type.
     architecture = platform_of(member(config, "architecture", str)).architecture
-    # The kernel's platform counts here, because it may be 64-bit although the node's programs are 32-bit.
+    # `own.kernel` is the platform of the node's kernel, which may be 64-bit although its programs are 32-bit.
     runnable_architectures = [each.architecture for each in own.kernel.compatible_platforms()]
     if architecture not in ("", "unknown", *runnable_architectures):
         return str(own.platform)

@@ -13,7 +13,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 
 _NAMES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
-_FILE_BYTES_MAX = 1 << 16
+# The rest of a longer credentials file is ignored.
+_FILE_CHARS_MAX = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +47,7 @@ def _read_variables(path: Path) -> dict[str, str]:
     """Reads the NAME=VALUE lines of a `.env` file, or of the profile `default` in an AWS credentials file."""
     try:
         with path.open(encoding="utf-8", errors="replace") as file:
-            lines = file.read(_FILE_BYTES_MAX).splitlines()
+            lines = file.read(_FILE_CHARS_MAX).splitlines()
     except OSError as error:
         raise OrchestraError(f"{path}: cannot read the S3 credentials ({error.strerror})") from error
     values = {}

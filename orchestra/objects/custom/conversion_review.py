@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
 _GROUP: Final = "apiextensions.k8s.io"
 _VERSIONS: Final = ("v1", "v1beta1")
-# The most JSON objects and lists in a response: twice the limit on JSON values in one API object. It is
-# checked before parsing, because a response that is full of `{}` would take far more memory than its text.
+# The most JSON objects and lists in a response: twice the number of JSON values that one API object may have.
+# It is checked before parsing, because a parsed response full of `{}` takes far more memory than its text.
 _OBJECTS_AND_LISTS_MAX: Final = 2 * DOCUMENT_VALUES_MAX
 # The most characters of a webhook's error message that are passed on.
 _MESSAGE_LENGTH_MAX: Final = 2048
@@ -116,8 +116,8 @@ class ConversionReview:
         """Validates the webhook's result for `obj`, and returns a converted copy. Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
-        # The metadata is left out of this check, because managedFields is as large as the content, and a few
-        # levels deeper. `subject` is the word by which the error message refers to the document.
+        # The metadata does not count, because its managedFields repeat the content's structure a few levels
+        # deeper. `subject` is the word by which the error message refers to the document.
         check_depth_and_size(document | {"metadata": None}, subject="it", values_max=DOCUMENT_VALUES_MAX)
         for label, field, wanted in (
             ("groupVersion", "apiVersion", self._desired_api_version),
@@ -134,7 +134,7 @@ class ConversionReview:
         converted = copy_of(obj)
         _copy_labels_and_annotations(converted.metadata, returned_metadata)
         converted.apiVersion = self._desired_api_version
-        # The stored message keeps the content as JSON text in a bytes field.
+        # A CustomObject is a protobuf message that keeps the content as JSON text in a bytes field.
         converted.content = encoded_content(document)
         # `schemaHash` identifies the schema by which the content was pruned and defaulted. The new content
         # has been neither.

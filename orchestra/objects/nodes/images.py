@@ -8,7 +8,7 @@ from typing import Final
 
 from orchestra.pb import core
 
-# In Orchestra, nodes can download images from each other. A node advertises at most this many for that.
+# In Orchestra, nodes can download images from each other. A node offers at most this many to the others.
 SHARED_IMAGES_MAX: Final = 200
 # Longer image names are left out of reports.
 IMAGE_NAME_CHARS_MAX: Final = 700

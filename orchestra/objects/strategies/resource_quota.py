@@ -4,9 +4,11 @@ A ResourceQuota limits the total resource usage and the number of objects in a n
 `strategy.py` documents each attribute and hook of a strategy.
 
 `errors` collects the violations. Its checks `one_of` and `check` also return whether the value is valid, and
-`quantity` returns the parsed value, or None if it is invalid. A violation can have two field paths and two
-reasons: Orchestra's own, for its command line, and those that Kubernetes reports, for REST clients such as
-kubectl. `errors.with_kubernetes_*` returns a view of `errors` that sets the latter.
+`quantity` returns the parsed value, or None if it is invalid. With `optional=False`, `one_of` rejects "" too.
+
+`errors.with_kubernetes_path` and `errors.with_kubernetes_reason` return a view of `errors`. For violations
+recorded through it, REST clients such as kubectl see the field path or reason that Kubernetes would report,
+while Orchestra's command line shows the original one.
 
 `kind_using(name)` returns the built-in kind whose objects consume a quota resource, such as Pod for
 `requests.cpu`, or None if there is none.

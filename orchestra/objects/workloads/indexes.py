@@ -45,6 +45,7 @@ class Indexes:
         return cls(ranges)
 
     def __str__(self) -> str:
+        # Only three or more consecutive numbers are written as a range: `1,2` but `1-3`.
         return ",".join(f"{r[0]}-{r[-1]}" if len(r) > 2 else ",".join(map(str, r)) for r in self._ranges)
 
     def __len__(self) -> int:

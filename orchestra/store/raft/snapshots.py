@@ -4,7 +4,8 @@ The snapshot travels in numbered chunks. The leader keeps a window of unacknowle
 after a timeout. The follower accepts chunks only in order, and starts over when a newer "stream" begins,
 which is one attempt to send a snapshot. A "mark" is the snapshot's metadata: its last index and term, and the
 Raft group's membership at that index. In a response, `index` is the mark's index, `received` is the number of
-chunks that the follower has accepted, and `done` means that the snapshot is installed or not needed.
+chunks that the follower has accepted, `done` means that the snapshot is installed or not needed, and
+`refused` means that the follower's disk is full.
 
 A `Progress` is the leader's record of one follower. Its state is SNAPSHOT while the follower needs a
 snapshot, PROBE while the leader searches for the last entry that both logs share, and REPLICATE after that.
@@ -33,10 +34,9 @@ from orchestra.store.raft.progress import OutgoingSnapshot, Progress, ProgressSt
 from orchestra.store.raft.replication import advance_commit
 from orchestra.store.raft.state import IncomingSnapshot, RaftState
 
-# Each resend adds one election timeout to the wait before the next, up to this many.
+# Each resend makes the wait before the next one an election timeout longer. This is the most such increases.
 _RESEND_BACKOFF_MAX = 4
-# The delay before the next snapshot doubles each time that a follower with a full disk refuses one, up to
-# this many times.
+# Each refusal doubles the delay before the follower's next snapshot. This is the most such doublings.
 _REFUSAL_BACKOFF_MAX = 4
 # The transfer to a follower that does not respond ends after this many election timeouts, because the leader
 # has to keep the snapshot's data in memory for as long as the transfer lasts.
@@ -149,7 +149,7 @@ def postpone(state: RaftState, node: int) -> None:
 
 
 def _abort_sending(state: RaftState, progress: Progress) -> None:
-    """Ends the transfer, and delays the next by an election timeout, doubled for each refusal."""
+    """Ends the transfer, and delays the next by an election timeout, doubled for each earlier refusal."""
     progress.become_probe()
     # No snapshot is requested for this follower before this tick of Raft's logical clock.
     progress.snapshot_after_tick = state.now_tick + state.settings.election_ticks * (
@@ -210,6 +210,7 @@ def send_chunks(state: RaftState) -> None:
 
 def _fill_window(state: RaftState, node: int, outgoing: OutgoingSnapshot) -> None:
     while not outgoing.all_sent and len(outgoing.window) < state.settings.snapshot_window:
+        # The leader reads one chunk ahead, into `next_data`, because it has to flag the last chunk.
         if outgoing.next_data is None:
             outgoing.next_data = next(outgoing.chunks, b"")
         following = next(outgoing.chunks, None)

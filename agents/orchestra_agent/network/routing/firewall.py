@@ -86,9 +86,10 @@ class FirewallMonitor:
         except OSError as error:
             log.warning("cannot add rules for pods to the firewall", why=error)
         async with self._pods.device_lock:
+            # The test needs two unused addresses, one for each temporary namespace.
             pod_numbers = self._pods.pool.free_numbers(layout)[-2:]
             if len(pod_numbers) < 2:
-                # A full node has no addresses for the test, so the last result stands.
+                # The node is full, so the last result stands.
                 return self.problem
             return await in_thread(find_dropped_traffic, layout, pod_numbers)
 
@@ -128,7 +129,7 @@ class FirewallMonitor:
         if layout is None:
             self._check_needed.clear()
             return ""
-        # The test needs the agent's own nftables rules to be in the kernel, unchanged by other programs.
+        # `is_current` means that the agent's nftables rules are in the kernel, unchanged by other programs.
         if self._pods.rules.is_current:
             self._check_needed.clear()
             try:

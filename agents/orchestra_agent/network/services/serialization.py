@@ -1,8 +1,8 @@
 """The file format in which the node agent (like the kubelet) saves Services and EndpointSlices.
 
 `ServiceCatalog`, the agent's cache of these objects, uses it so that Services work after a restart of the
-agent while the control plane is unreachable. The file is one protobuf message of the type `Orders`. That is a
-list of updates, each of which holds one Service or EndpointSlice here.
+agent while the control plane is unreachable. The file is one protobuf message of the type `Orders`, a list
+of updates for the agent. Here each update holds one Service or EndpointSlice.
 """
 
 from collections.abc import Iterable
@@ -34,7 +34,8 @@ def encode_services(services: Iterable[core.Service], slices: Iterable[discovery
 def _strip_metadata(obj: core.Service | discovery.EndpointSlice) -> None:
     metadata = obj.metadata
     metadata.resourceVersion = ""
-    # Keep only the annotation WAKES, which marks the EndpointSlices of a Service that scales to zero.
+    # The annotation WAKES must stay. It marks the EndpointSlices of a Service that may be scaled to zero, so
+    # that the agent makes new connections wait until the Service has a ready endpoint.
     for name in set(metadata.annotations) - {WAKES}:
         del metadata.annotations[name]
     del metadata.managedFields[:]

@@ -24,7 +24,6 @@ class NodeState:
     """The state of the connection to one node's agent."""
 
     node: str
-    # The id of the agent's process.
     instance: str
     connected: bool
     # When `connected` last changed.
@@ -40,7 +39,7 @@ class NodeState:
     is_leaving: bool = False
 
     def suspect_since_ns(self) -> int | None:
-        """Returns the time from which the node counts as lost, or None while it is connected.
+        """Returns the time from which the node is suspected to have failed, or None while it is connected.
 
         That is the time of the disconnection, or the deadline of an expected restart.
         """
@@ -53,8 +52,8 @@ class Liveness:
     """The connection states of all nodes. Subscribers are called synchronously, so they must not block."""
 
     def __init__(self) -> None:
-        # When this master began to accept agents' connections, or None if it does not accept them yet. The
-        # server of the sessions overwrites the initial 0.
+        # When this master began to accept agents' connections. The server of the sessions sets it to None
+        # when it is created, and to the current time when it starts.
         self.opened_ns: int | None = 0
         # The last time at which a node connected that had not been connected to this leader before. The
         # nodes that have yet to connect then get more time, because many connecting agents delay each other.
@@ -63,8 +62,8 @@ class Liveness:
         # gone. This is that additional delay, which timeouts for an agent's return have to allow for.
         self.slack_ns = 0
         # An agent that reaches no master for `ControllerSettings.node_lease_ms` kills its StatefulSet pods,
-        # so that they can safely be replaced on other nodes. In a large cluster, the leader allows agents
-        # extra time. This is the most that any agent may still have, so controllers wait that much longer.
+        # so that they can safely be replaced on other nodes. In a large cluster, the leader lengthens that
+        # timeout. This is an upper bound on the added time, so controllers wait that much longer.
         self.lease_extension_ns = 0
         # Whether all masters had been shut down cleanly before this master became the leader. If so, a node
         # that has not connected yet was probably shut down with them, and has not crashed.

@@ -27,9 +27,10 @@ NODES_PER_EXTENSION = 50
 
 
 class NodeHealth:
-    """The health of all nodes, derived from their agents' connections. The caller reports every change.
+    """The health of all nodes, derived from their agents' connections.
 
-    The state is in memory only. All times are monotonic. `nodes` has the Nodes under the namespace "".
+    It subscribes to nothing: its owner must call `node_added`, `node_removed` and `agent_changed`. The state
+    is in memory only. All times are monotonic. In `nodes.get("", name)`, "" is the empty namespace.
     """
 
     def __init__(self, context: ControllerContext, nodes: Informer, recorder: Recorder) -> None:
@@ -106,7 +107,8 @@ class NodeHealth:
         return max(eviction_ns, spared_ns)
 
     def update_disruption(self, now_ns: int) -> list[str]:
-        """Recounts the lost nodes. If the disruption state has changed, returns them for reconciling."""
+        """Recomputes `disruption`. If its value changes, returns the lost nodes, which need a reconcile."""
+        # `pop_overdue` returns the nodes whose deadline for connecting has passed.
         for name in self._lost.pop_overdue(now_ns):
             if self._nodes.get("", name) is not None:
                 self._track(name, now_ns)

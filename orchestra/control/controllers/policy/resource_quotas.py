@@ -59,6 +59,7 @@ class QuotasReconciler:
         self._quotas = context.informers.of(RESOURCE_QUOTA)
         self._usages: dict[Key, dict[Kind, _KindUsage]] = {}
         self._quotas.subscribe(self._quota_changed)
+        # The reconciles start once these are synced.
         self.informers = (self._quotas,)
         context.informers.follow_kinds(self._kind_changed)
 
@@ -75,7 +76,8 @@ class QuotasReconciler:
     def _kind_changed(self, kind: Kind) -> None:
         """Queues the quotas that count a kind which has been added to the API, or removed from it."""
         for quota in self._quotas.list():
-            # The result has the built-in kinds that the quota limits, and those of the given custom kinds.
+            # `kinds_counted` returns the kinds that the quota limits. It considers all built-in kinds, but a
+            # custom kind only if that is in `known_kinds`.
             if kind in quotas.kinds_counted(quota, known_kinds=[kind]):
                 self.queue.add(key_of(quota))
 
@@ -113,8 +115,8 @@ class QuotasReconciler:
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
         usages = self._usages.setdefault(key, {})
-        # When the grace period of a terminating pod ends, the pod stops counting towards every quota resource
-        # but `count/pods`. For each kind, this has the next such time, or None.
+        # A terminating pod stops counting when its deletion grace period ends, except towards `count/pods`.
+        # For each kind, this list has the next time at which that happens, or None.
         expiries_ns = []
         object_count = 0
         # `stored` returns all kinds that the store holds, both built-in and custom.

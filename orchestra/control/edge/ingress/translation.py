@@ -64,8 +64,8 @@ class _Unranked(NamedTuple):
 
     rule: routes.Rule
     tier: Tier
-    # Set only for a rule from `_invalid_path_rule`: the user's invalid path, as a regular expression. Its
-    # length is used for the rank, in place of the length of the rule's own pattern.
+    # Set only for a "widened" rule, which `_invalid_path_rule` puts in the place of an invalid path. It is
+    # that path as a regular expression, whose length is used for the rank instead of the rule's own pattern.
     invalid_pattern: str | None = None
 
 
@@ -202,7 +202,7 @@ class _Translator:
             self._source,
             created=self._metadata.creationTimestamp.seconds,
             hosts=hosts,
-            # An Ingress defines no fronts. It only uses the nodes' ports 80 and 443.
+            # An Ingress adds no listeners of its own. It uses HTTP_FRONT and HTTPS_FRONT.
             fronts=(),
             certificates=list(used.values()),
         )
@@ -290,7 +290,7 @@ class _Translator:
         return routes.Rule(source=self._source, path=match, answer=answer)
 
     def _rewrite(self, rule: routes.Rule, target: str) -> None:
-        """Applies the annotation `rewrite-target`. Without a pattern, $1 to $9 are replaced by nothing."""
+        """Applies the annotation `rewrite-target`. $1 to $9 are removed unless the path is a pattern."""
         if rule.path.type == routes.Match.PATTERN and "$" in target:
             rule.filters.path.template = target
         else:
@@ -372,9 +372,9 @@ class _Translator:
     def _certificates(self, hosts: Collection[str]) -> dict[str, CheckedCertificate]:
         """Returns the certificate of each host that has one.
 
-        `hosts` are the hosts of the Ingress's rules. If an entry of `spec.tls` lists no hosts, its
-        certificate is used for those of `hosts` for which it is valid, and for "", which stands for any host.
-        For "", the proxy presents the certificate only if it is valid for the name that the client requests.
+        `hosts` are the hosts of the Ingress's rules, where "" stands for a rule without a host. If an entry
+        of `spec.tls` lists no hosts, its certificate is used for each of `hosts` for which it is valid, and
+        for "". In that last case, the proxy presents it only to clients that request one of its names.
         """
         found: dict[str, CheckedCertificate] = {}
         # The certificates of the entries without hosts.
@@ -437,5 +437,5 @@ class _Translator:
             yield rank_rule(challenges)._replace(rank=original.rank)
         redirect = routes.Redirect(status=308, scheme="https")
         redirecting = rank_rule(routes.Rule(source=self._source, path=path, redirect=redirect))
-        # `is_widened` marks a rule from `_invalid_path_rule`, which the route table may move further back.
+        # The route table moves a widened rule behind other namespaces' valid rules that it would hide.
         yield redirecting._replace(rank=original.rank, is_widened=original.is_widened)

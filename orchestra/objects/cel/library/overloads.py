@@ -38,15 +38,15 @@ class Overload:
     # None means that a call costs 1.
     cost: Cost | None
 
-    def accepts(self, kinds: Sequence[str]) -> bool:
-        """Whether it accepts arguments whose run-time types have the names `kinds`, such as "int" or "list".
+    def accepts(self, type_names: Sequence[str]) -> bool:
+        """Whether it accepts arguments whose run-time types have these names, such as "int" or "list".
 
         The elements of lists and maps are not considered: the implementation must check those.
         """
-        pairs = zip(self.params, kinds, strict=True)
+        pairs = zip(self.params, type_names, strict=True)
         # A type variable, such as A, has the `kind` "parameter". Like `dyn`, it accepts every value. For any
-        # other type, `value_kind` is the name that `kinds` would have for a value of that type.
-        return all(param.kind in ("parameter", "dyn") or param.value_kind == kind for param, kind in pairs)
+        # other type, `value_kind` is the run-time type name of its values.
+        return all(param.kind in ("parameter", "dyn") or param.value_kind == name for param, name in pairs)
 
     def with_cost(self) -> Function:
         """Returns the implementation, wrapped to charge its cost beyond the 1 that every call is charged."""

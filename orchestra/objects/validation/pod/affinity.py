@@ -99,7 +99,9 @@ def _validate_requirement(errors: FieldErrors, requirement: core.NodeSelectorReq
 
 
 def _validate_pod_term(errors: FieldErrors, term: core.PodAffinityTerm, path: str) -> None:
-    errors.check_required(f"{path}.topologyKey", term.topologyKey, names.qualified_name, "can not be empty")
+    errors.check_required(
+        f"{path}.topologyKey", term.topologyKey, names.qualified_name, detail="can not be empty"
+    )
     validate_label_selector(errors, term.labelSelector, f"{path}.labelSelector")
     validate_label_selector(errors, term.namespaceSelector, f"{path}.namespaceSelector")
     for index, namespace in enumerate(term.namespaces):
@@ -121,8 +123,8 @@ def _validate_label_keys(
 ) -> None:
     """Checks `field`, which is matchLabelKeys or mismatchLabelKeys.
 
-    A key of matchLabelKeys must not be in the user's labelSelector too. But the server itself adds each such
-    key to the selector when it creates a pod. So a key is an error only if the selector has it twice.
+    A user must not put a key in both matchLabelKeys and labelSelector. But when the API server creates a pod,
+    it merges matchLabelKeys into the selector before validation. So only a second occurrence is an error.
     """
     keys = getattr(term, field)
     selector = term.labelSelector

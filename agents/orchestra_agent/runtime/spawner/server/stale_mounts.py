@@ -27,21 +27,21 @@ class StaleMounts:
         # A descriptor of the agent's /proc/PID/mountinfo, or -1. It stays readable after the agent exits.
         self._mountinfo = -1
 
-    def follow(self, agent: str, node: NodeRootfs, preforked: PreforkedProcesses) -> None:
+    def follow(self, agent: str, rootfs: NodeRootfs, preforked: PreforkedProcesses) -> None:
         """Begins to watch. Raises: OSError.
 
-        `agent` is the agent's directory in /proc. `node` provides the node's files to the containers that
-        have no image. Its `host_mounts` lists the mount points that they see, and `read_mounts` updates that.
+        `agent` is the agent's directory in /proc. `rootfs` provides the node's files to containers that have
+        no image. Its `host_mounts` lists the mount points that they see, and `read_mounts` updates that list.
         """
 
         def changed() -> None:
-            mounts_before = node.host_mounts
-            has_detached = self._detach_stale(node.data_directory)
-            node.read_mounts()
+            mounts_before = rootfs.host_mounts
+            has_detached = self._detach_stale(rootfs.data_directory)
+            rootfs.read_mounts()
             # The spawner forks processes in advance for future containers, each with its own copy of the
             # mounts. `end` kills them all. That is done only if their copies are out of date, because
             # unrelated changes are frequent: Docker, for example, makes some for each container it starts.
-            if has_detached or mounts_before != node.host_mounts:
+            if has_detached or mounts_before != rootfs.host_mounts:
                 preforked.end()
 
         self.close()
@@ -76,7 +76,7 @@ class StaleMounts:
         remaining_ids = {each.id for each in mountinfo.read()} if stale else set()
         for each in reversed(stale):
             if each.id in remaining_ids:
-                # This fails for a mount that was detached together with one above it.
+                # This fails if the mount has already been detached together with its parent mount.
                 with contextlib.suppress(OSError):
                     syscalls.unmount(each.point)
         return bool(stale)

@@ -43,8 +43,8 @@ from orchestra.pb import core, storage
 STAGE_SECONDS: Final = 30 * 60
 # A replicated volume is a PersistentVolume whose data is on one node, and is regularly copied to another.
 # After its pods have stopped, it is copied one last time, so that they can start on the other node with all
-# their data. Once the stage Draining has lasted this long, the node is rebooted even without that copy. Those
-# pods then cannot start until the node is back.
+# their data. Once the stage Draining has lasted this long, the node is rebooted even without that copy, and
+# the volume's pods cannot start until the node is back.
 LAST_COPY_SECONDS: Final = 20 * 60
 # The shortest duration of the stage Returning. Right after the boot, a pod's status may still show Ready from
 # before the reboot, because the agent has not updated it yet.
@@ -74,7 +74,7 @@ class RebootObserved:
     # Whether the time window for automatic reboots is open. In it, nodes whose package manager asks for a
     # reboot (`needs_reboot`) get one without a user's request.
     allows_automatic_reboots: bool = False
-    # Returns all PersistentVolumes.
+    # Returns all PersistentVolumes. The default returns none, because `tuple()` is empty.
     volumes: Callable[[], Sequence[storage.PersistentVolume]] = tuple
 
 
@@ -164,10 +164,11 @@ def _ready_daemons(cluster: RebootObserved, node: core.Node) -> set[str]:
 
 def _begin(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
     """Starts the drain, and records the numbers of ready pods and masters that have to return afterwards."""
-    # Of a DaemonSet, only this node's pod counts. `workload.ready` is a list of a workload's healthy pods.
+    # Of a DaemonSet, only this node's pod counts.
     ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
     for pod in _pods_to_drain(cluster, node):
         if workload := cluster.workload(_controller_uid(pod)):
+            # `workload.ready` is the list of its healthy pods.
             ready[_controller_uid(pod)] = len(workload.ready)
     begun = replace(
         reboot.at(stages.DRAINING, cluster.now),
@@ -203,6 +204,7 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
     if not node.spec.unschedulable:
         return RebootStep(node, reboot.at(stages.CANCELLED, cluster.now, "the node was uncordoned"))
     if reboot.automatic and not cluster.allows_automatic_reboots:
+        # The time window for automatic reboots has ended during the drain.
         return RebootStep(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
     if why := _obstacle(cluster, node, reboot):
         return RebootStep(node, replace(reboot, message=why))
@@ -276,6 +278,7 @@ def _plan_returning(cluster: RebootObserved, node: core.Node, reboot: Reboot) ->
     if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
         wait_reasons.append("the pod of a DaemonSet is not ready yet")
     why = next(filter(None, wait_reasons), "")
+    # With `abs`, a clock that was set back does not prolong the wait by that much.
     if why or abs(cluster.now - reboot.since) < SETTLE_SECONDS:
         return RebootStep(node, replace(reboot, message=why))
     return RebootStep(node, reboot.at(stages.DONE, cluster.now))

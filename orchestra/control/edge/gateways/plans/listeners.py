@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from orchestra.control.edge.tls_secrets import CheckedCertificate
 
 _PROTOCOLS: Final = ("HTTP", "HTTPS")
-# The most characters in a namespace selector. It is limited because it is evaluated again for each route.
+# The most characters in a namespace selector. A long one is costly, since it is evaluated for each route.
 _SELECTOR_LENGTH_MAX: Final = 16 * 1024
 _ACCEPTED: Final = ConditionValue(True, "Accepted", "The listener is valid")
 _NO_CONFLICT: Final = ConditionValue(False, "NoConflicts", "The listener is distinct from the others")
@@ -41,7 +41,7 @@ _NO_CONFLICT: Final = ConditionValue(False, "NoConflicts", "The listener is dist
 class Listener:
     """A validated listener.
 
-    Equality covers only the fields that affect the attached routes, which are recomputed if those change.
+    `==` compares only the fields that affect the attached routes, which are recomputed when those change.
     """
 
     name: str
@@ -52,7 +52,7 @@ class Listener:
     kinds: tuple[str, ...] = ()
     # The namespaces whose routes may attach: "Same", "All", or a label selector. NOTHING matches none.
     namespaces: str | Selector = NOTHING
-    # The names of the proxies' listening ports ("fronts") that serve its routes, such as "nodes/443".
+    # The names of the proxies' listening ports that serve its routes, such as "nodes/443".
     fronts: tuple[str, ...] = ()
     # Its conditions Accepted, Conflicted and ResolvedRefs. The defaults are those of a valid listener.
     accepted: ConditionValue = field(default=_ACCEPTED, compare=False)
