@@ -69,6 +69,7 @@ def _feed_watchdog(loop: asyncio.AbstractEventLoop, seconds: float) -> None:
 
 
 def _send(message: str) -> None:
+    """Sends the lines of `_ServiceManager.state`, followed by `message`, which may be empty."""
     if not _ServiceManager.address:
         return
     try:

@@ -202,8 +202,9 @@ def family_of(ip: Ip | IpNetwork) -> int:
 def link_of_neighbour(notification: bytes) -> int | None:
     """Returns the ifindex in a notification about a neighbour, or None for any other notification."""
     is_neighbour = message_type(notification) in (_NEWNEIGH, _DELNEIGH)
-    # The ifindex is 4 bytes into struct ndmsg, which follows the netlink header of 16 bytes.
-    return int.from_bytes(notification[20:24], sys.byteorder) if is_neighbour else None
+    # The ifindex is 4 bytes into struct ndmsg.
+    start = _NETLINK_HEADER_BYTES + 4
+    return int.from_bytes(notification[start : start + 4], sys.byteorder) if is_neighbour else None
 
 
 def is_about_virtual_ip(notification: bytes) -> bool:
@@ -225,11 +226,11 @@ class Rtnetlink(Netlink):
     them one by one. All methods raise OSError. Deleting something that does not exist is not an error.
     """
 
-    # A cache of the last route dump, from each encoded route to the decoded route. A machine has a route for
-    # each node of the cluster, and decoding them all is slow.
+    # The routes of the last call of `routes`, by their encoded form, so that they need not be decoded again.
+    # A machine has a route for each node of the cluster, and decoding them all is slow.
     _last_routes: ClassVar[dict[bytes, Route]] = {}
 
-    # -- links -----------------------------------------------------------------------------------
+    # -- links and addresses ---------------------------------------------------------------------
 
     def links(self) -> list[Link]:
         """Returns all devices."""
@@ -276,9 +277,10 @@ class Rtnetlink(Netlink):
             data += encode_attribute(_VXLAN_PORT_RANGE, struct.pack("!HH", port + 1, port + 2))
         self._add_link(_link_by_name(name) + encode_attribute(_IFLA_ADDRESS, mac), "vxlan", data)
 
-    def _add_link(self, head: bytes, kind: str, data: bytes) -> None:
+    def _add_link(self, body: bytes, kind: str, data: bytes) -> None:
+        """Creates the device that `body` names. `data` has the attributes that are specific to its kind."""
         info = encode_attribute(_INFO_KIND, kind) + (encode_attribute(_INFO_DATA, data) if data else b"")
-        self.request(_NEWLINK, head + encode_attribute(_IFLA_LINKINFO, info), CREATE)
+        self.request(_NEWLINK, body + encode_attribute(_IFLA_LINKINFO, info), CREATE)
 
     def set_up(self, link: int, *, mtu: int = 0, mac: bytes = b"") -> None:
         """Brings a device up. Also sets its MTU and its MAC address, if they are given."""
@@ -389,9 +391,9 @@ class Rtnetlink(Netlink):
         """Undoes `set_neighbour`."""
         self._delete(_DELNEIGH, _encode_neighbour(neighbour))
 
-    def _delete(self, kind: int, body: bytes) -> None:
+    def _delete(self, request_type: int, body: bytes) -> None:
         try:
-            self.request(kind, body)
+            self.request(request_type, body)
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.ENODEV, errno.ESRCH, errno.EADDRNOTAVAIL):
                 raise
@@ -402,9 +404,9 @@ def _link_by_name(name: str) -> bytes:
     return bytes(_LINK.size) + encode_attribute(_IFLA_IFNAME, name)
 
 
-def _int_attribute(values: dict[int, bytes], kind: int) -> int:
+def _int_attribute(values: dict[int, bytes], attribute_type: int) -> int:
     """Returns the value of an integer attribute, or 0 if the attribute is missing."""
-    return int.from_bytes(values.get(kind, b""), sys.byteorder)
+    return int.from_bytes(values.get(attribute_type, b""), sys.byteorder)
 
 
 def _decode_link(body: bytes) -> Link:
@@ -444,9 +446,9 @@ def _encode_route(route: Route) -> bytes:
     body += encode_attribute(_RTA_PRIORITY, route.metric)
     if route.kind in (UNICAST, LOCAL):
         body += encode_attribute(_RTA_OIF, route.link)
-    for kind, ip in ((_RTA_GATEWAY, route.via), (_RTA_PREFSRC, route.source)):
+    for attribute_type, ip in ((_RTA_GATEWAY, route.via), (_RTA_PREFSRC, route.source)):
         if ip is not None:
-            body += encode_attribute(kind, ip.packed)
+            body += encode_attribute(attribute_type, ip.packed)
     if route.mtu:
         # The kernel applies a route's MTU to forwarded packets only if the MTU is locked.
         body += encode_attribute(

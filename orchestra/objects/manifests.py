@@ -133,13 +133,13 @@ def load_documents(
     strict: an unknown field is an error. Otherwise the field is left out, with a warning.
     partial: an object may be incomplete, as for server-side apply. The rules of its kind are not checked.
     custom: a kind of an API group that is not built in is accepted. Its `obj` is a plain JSON value, which
-    the API client takes as it is. Only its metadata is checked.
+        the API client takes as it is. Only its metadata is checked.
 
     Limits: 16 MiB of text, 64 levels of nesting, 250,000 values in a document, and 200 problems. Expanding
     YAML aliases may add at most 100,000 values to the whole text.
     """
     loader = _Loader(source, by_name, strict, partial, custom)
-    # What is left of the limits on values and on YAML aliases.
+    # What is left of the limits. If YAML aliases exceed theirs, `is_used_up` is set and reading stops.
     budget = Budget()
     is_whole = True
     try:
@@ -177,8 +177,8 @@ class _Loader:
         # Paths with syntax errors.
         invalid = set[TreePath]()
         for problem in document.problems:
-            # A duplicate key is only a warning. But a duplicate `kind` suggests two objects without a `---`
-            # between them, of which the first would be lost.
+            # A duplicate key is only a warning. But in strict mode a duplicate `kind` is an error: it
+            # suggests two objects without a `---` between them, of which the first would be lost.
             if problem.is_duplicate and not (self._strict and problem.path == ("kind",)):
                 if len(self.warnings) < PROBLEMS_MAX:
                     message = f"{problem.message}; the last value counts"
@@ -211,11 +211,11 @@ class _Loader:
         pending = [_Item(root, root.value, ())]
         while pending:
             item = pending.pop()
-            members = self._list_items(item)
-            if members is None:
+            list_items = self._list_items(item)
+            if list_items is None:
                 yield item
             else:
-                pending.extend(reversed(members))
+                pending.extend(reversed(list_items))
 
     def _list_items(self, item: _Item) -> list[_Item] | None:
         """Returns the items of a List or of a typed list such as DeploymentList, otherwise None."""
@@ -227,15 +227,15 @@ class _Loader:
         # The name of a custom kind may itself end with "List".
         if name != "List" and kind is None and not (is_custom_list and _looks_like_list(item.data)):
             return None
-        members = item.node.members.get("items")
-        if members is None or members.value is None:
+        items_node = item.node.members.get("items")
+        if items_node is None or items_node.value is None:
             return []
         path = (*item.path, "items")
-        if not isinstance(members.value, list):
+        if not isinstance(items_node.value, list):
             self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        # The items may leave out apiVersion and kind, and then inherit the list's. `view_for` returns None
-        # unless the list has another API version than the kind's main one, such as autoscaling/v1 for v2.
+        # The items may leave out apiVersion and kind, and then inherit the list's. `kind` describes the main
+        # API version, such as autoscaling/v2. `view_for` finds another one, such as autoscaling/v1, or None.
         resource = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
         implied = {"apiVersion": resource.api_version, "kind": resource.kind} if resource else {}
         if is_custom_list:
@@ -246,7 +246,7 @@ class _Loader:
                 {**implied, **node.value} if isinstance(node.value, dict) else node.value,
                 (*path, index),
             )
-            for index, node in enumerate(members.items)
+            for index, node in enumerate(items_node.items)
         ]
 
     def _add_item(self, root: TreeNode, item: _Item, is_valid: bool) -> None:
@@ -292,21 +292,21 @@ class _Loader:
             return
         undecoded = [(*item.path, *problem.path) for problem in problems]
         if self._expects_complete_objects:
-            # Only a master compiles CEL expressions.
-            found = validate_create(_as_created(obj), compiles=False)
+            # `compiles=False` skips the compilation of CEL expressions, which is left to the master.
+            all_violations = validate_create(_as_created(obj), compiles=False)
         else:
-            found = _check_name(obj)
-        # A `lenient` violation breaks a rule that an earlier release of Orchestra did not check. The commands
-        # can still store such an object, with a warning, so it is only a warning here too.
-        violations = [each for each in found if not each.lenient]
-        for violation in violations:
+            all_violations = _check_name(obj)
+        # A `lenient` violation breaks a rule that an earlier release of Orchestra did not check. Orchestra's
+        # gRPC API, which the `orchestra` command uses, only warns about it, so it is a warning here too.
+        errors = [each for each in all_violations if not each.lenient]
+        for violation in errors:
             path = (*item.path, *_parse_path(violation.path))
             if not undecoded or _is_independent(root, path, violation, undecoded):
                 self._add_problem(root.line_at(path), render_path(path), violation.message)
-        if not violations and not problems and is_valid:
+        if not errors and not problems and is_valid:
             node = item.node if kinds.kind_of(obj) in _WITH_CEL else None
             self.objects.append(ManifestObject(obj, self._source, item.node.line, data, node, item.path))
-            warnings = found + warnings_of(obj) if self._expects_complete_objects else []
+            warnings = all_violations + warnings_of(obj) if self._expects_complete_objects else []
             for warning in warnings[: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *_parse_path(warning.path))
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), warning.message))

@@ -138,13 +138,15 @@ class CapacityTracker:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
                 _add(self._claims_with_volumes, volume.spec.claimRef.uid, sign)
+                # This is `FOLDER/VOLUME_NAME`.
                 volume_directory = volumes.home_of(volume)
                 folder = volume_directory.rpartition("/")[0]
-                size = volume.spec.capacity
+                capacity = volume.spec.capacity
                 nodes_with_data = volumes.holders(volume)
                 for node in nodes_with_data:
                     by_class = self._volume_bytes.setdefault((node, folder), Counter())
-                    _add(by_class, volumes.storage_class_name_of(volume), sign * volumes.storage_bytes(size))
+                    class_name = volumes.storage_class_name_of(volume)
+                    _add(by_class, class_name, sign * volumes.storage_bytes(capacity))
                     if not by_class:
                         del self._volume_bytes[node, folder]
         if new is not None:
@@ -235,7 +237,8 @@ class CapacityTracker:
 
     def available_bytes(self, demand: DiskDemand) -> int:
         """Returns the space that is left for new volumes on the disk that a demand refers to."""
-        unreserved, free = self._disk(demand)
+        disk_size, free = self._disk(demand)
+        unreserved = disk_size
         for class_name, declared_bytes in self._volume_bytes.get((demand.node, demand.folder), {}).items():
             rule = self._classes.get(class_name, _UNKNOWN_CLASS).rule
             if rule == volumes.SPACE_RESERVED or (demand.reserves and rule == volumes.SPACE_MEASURED):
@@ -275,9 +278,9 @@ class CapacityTracker:
         """Arranges for `on_room` to be called as soon as one of these demands, which did not fit, fits."""
         for demand in demands:
             unmet = self._unmet_demands.setdefault(demand.node, {})
-            disk = (demand.folder, demand.reserves)
-            if disk not in unmet or demand.requested_bytes <= unmet[disk].requested_bytes:
-                unmet[disk] = demand
+            key = (demand.folder, demand.reserves)
+            if key not in unmet or demand.requested_bytes <= unmet[key].requested_bytes:
+                unmet[key] = demand
 
     def _notify_if_room(self, node: str) -> None:
         demands = self._unmet_demands.get(node, {}).values()

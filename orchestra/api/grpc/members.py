@@ -1,8 +1,10 @@
 """Lists and changes the members of the masters' Raft group, and streams backups of its store.
 
 Each master (control-plane server) is one member. A learner is a member that receives the log but does not
-vote. The Cluster gRPC service (`cluster_info.py`) is the main caller. This module converts between that
-service's messages and errors and those of `orchestra.store.replication`.
+vote. A peer address is the HOST:PORT at which a member receives Raft messages from the others.
+
+The Cluster gRPC service (`cluster_info.py`) is the main caller. This module converts between that service's
+messages and errors and those of `orchestra.store.replication`.
 """
 
 import asyncio
@@ -107,8 +109,8 @@ class Members:
         election: tells the name of the leading master, and lets `move_leader` wait until that changes.
         conditions: returns what is wrong with each unhealthy member, by ID. A MemberCondition has a short
             code (`reason`) and a sentence for the user (`problem`). The default returns an empty dictionary.
-        connected: returns the IDs of the members to which this member has a connection. `list_members` marks
-            all other members as `unreached`.
+        connected: returns the IDs of the members to which this member has a connection. `list_members` sets
+            `unreached` on each member that is missing there, except on this member itself.
         """
         self._connected = connected
         self._member = member

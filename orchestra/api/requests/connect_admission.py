@@ -51,7 +51,7 @@ async def review_stream(objects: ObjectStore, request: streams.StreamRequest) ->
     - `exec` or `attach`, as in Kubernetes;
     - `port`, for a connection to a port of the pod, or of the node `port.node` if that is set;
     - `node_log`, to read a node's log;
-    - `use`, which marks a Service as in use, because Orchestra can scale idle workloads to zero.
+    - `use`, to scale a Service's idle workloads up from zero and keep them running (an Orchestra feature).
     """
     if request.HasField("use"):
         # This stream connects to no pod or node.

@@ -142,6 +142,7 @@ class Forwarder(MasterRelay):
                     await loop.sock_sendall(client, tls.encrypt(data))
 
         with contextlib.closing(writer):
+            # When either direction ends, this cancels the other.
             await first_of(to_master(), to_client())
 
 
@@ -181,8 +182,8 @@ class _Tls:
 
 async def _main(path: str) -> None:
     # A master requires no credentials from a local process that runs as the master's Unix user. Any local
-    # user could exploit that by connecting through this process. `marked_as_relay` makes the masters require
-    # credentials on this process's connections.
+    # user could exploit that by connecting through this process. `marked_as_relay` sets a marker that a
+    # master reads from /proc, and that makes it require credentials on this process's connections.
     with marked_as_relay():
         await Forwarder(path).run()
 

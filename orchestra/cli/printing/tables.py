@@ -13,6 +13,7 @@ from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 
 _PADDING = 3
+# The minimum width of a column.
 _WIDTH_MIN = 6
 
 
@@ -38,7 +39,7 @@ def _cell(text: str) -> str:
 
 
 def printer_of(kind: Kind, *, wide: bool = False) -> Strategy[Any]:
-    """Returns the strategy that provides a kind's columns, rows and description."""
+    """Returns the strategy that provides a kind's columns and rows, and its output for `describe`."""
     if kind.is_built_in:
         return strategy_of(kind)
     from orchestra.cli.printing.custom import CustomPrinter

@@ -60,7 +60,7 @@ COMMANDS = (
         summary="Print the client's and the server's version.",
         usage="[options]",
         flags=(
-            Flag("client", "Print only the client's version, without asking a master.", type="bool"),
+            Flag("client", "Print only the client's version, without asking the server.", type="bool"),
             Flag("output", "The output format: json or yaml.", short="o"),
         ),
         examples="orchestra version\norchestra version --client -o json",

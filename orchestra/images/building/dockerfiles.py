@@ -59,7 +59,8 @@ async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
         lines: list[str] = []
         try:
             async with asyncio.timeout(_PROBE_S):
-                if await _run([path, _PROBES[name]], lines.append):
+                exit_code = await _run([path, _PROBES[name]], lines.append)
+                if exit_code != 0:
                     problems.append(f"{name} is installed, but says: {''.join(lines[-1:]):.300}")
                 elif name != "docker":
                     return Builder(name, path)
@@ -139,8 +140,9 @@ class DockerfileBuild:
                     "save it as .dockerignore in UTF-8, or install buildx"
                 )
         # Copy only when necessary, because a Docker installed from Ubuntu's Snap store is sandboxed and
-        # cannot read our temporary files. `is_plain` means UTF-8, with LF line ends and no byte order mark.
+        # cannot read our temporary files. A plain file is UTF-8, with LF line ends and no byte order mark.
         if ignore_needs_copy or not is_plain(file):
+            # `lines_of` decodes UTF-8, UTF-16 or UTF-32, and `write_lines` writes plain UTF-8.
             file = write_lines(self._workspace.new_path() / file.name, lines_of(file))
         if not ignore or (is_docker and file == self._dockerfile):
             return [f"--file={file}"]
@@ -170,8 +172,8 @@ class DockerfileBuild:
         report = self._workspace.report
         archive = self._workspace.new_path()
         # The tag depends only on the folder and the platform, so each build replaces the previous image.
-        key = digest_of(os.fsencode(self._folder)).partition(":")[2][:12]
-        tag = f"localhost/orchestra-push:{key}-{str(platform).replace('/', '-')}"
+        folder_hash = digest_of(os.fsencode(self._folder)).partition(":")[2][:12]
+        tag = f"localhost/orchestra-push:{folder_hash}-{str(platform).replace('/', '-')}"
         build, save = commands_of(builder, tag, archive)
         cache_note = ", without its cache" if extra_options else ""
         report(f"{builder.name} builds {self._dockerfile} for {platform}{cache_note}")
@@ -188,7 +190,8 @@ class DockerfileBuild:
                 )
             raise BuildError(message)
         lines: list[str] = []
-        if await _run(save, lines.append, archive if builder.name == "docker" else None):
+        exit_code = await _run(save, lines.append, output=archive if builder.name == "docker" else None)
+        if exit_code != 0:
             raise BuildError("\n".join([f"{builder.name} cannot save the image {tag}:", *lines[-20:]]))
         # `read_archive` returns the archive's images with their names. If the first is an index,
         # `image_for_node` selects the manifest for this platform.

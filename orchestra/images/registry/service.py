@@ -40,7 +40,8 @@ _RETRY_BACKOFF_MS: Final = (200, 60_000)
 class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
-    gate: authenticates and authorizes requests. `gate.keys` has the master's cryptographic keys.
+    gate: authenticates and authorizes requests. `gate.keys` has the keys that decrypt stored objects, and the
+        TLS settings for calling other masters.
     masters: provides the addresses of all masters.
     hosts: this master's DNS names. To prevent DNS rebinding, the Host header of a plain HTTP request must be
         one of them, an IP address, `localhost` or the machine's host name.
@@ -85,9 +86,12 @@ class RegistryService:
         await self.pieces.close()
 
     async def _follow(self) -> None:
-        """Watches the records, and fetches every missing piece. After a failure it checks all again."""
+        """Watches the records, whose keys start with PREFIX, and fetches every missing piece.
+
+        After a failure it checks all records again.
+        """
         backoff = Backoff(*_RETRY_BACKOFF_MS)
-        # `records.store` is a wrapper that adds timeouts. A watch runs indefinitely, so it bypasses that.
+        # `records.store` adds a timeout to each call. `unguarded` is the same store without timeouts.
         store = self.records.store.unguarded
         while True:
             try:

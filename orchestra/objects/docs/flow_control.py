@@ -1,7 +1,7 @@
 """Field documentation for FlowSchemas and PriorityLevelConfigurations (API Priority and Fairness).
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message,
+and then a field name. The field name "" describes the message itself.
 """
 
 FLOW_CONTROL_DOCS = {

@@ -47,8 +47,8 @@ class ManagedEntry(NamedTuple):
     fields: FieldSet
     # When the owner last changed the object, in seconds since the epoch, or 0 if that is unknown.
     seconds: int = 0
-    # A cache: this entry's compressed bytes, as they were read from the stored object (see `packing.py`). It
-    # is b"" for a new or changed entry, which has yet to be compressed.
+    # This entry's compressed bytes in the stored object, so that `packing.py` need not compress an unchanged
+    # entry again. It is b"" for a new or changed entry.
     piece: bytes = b""
 
     def with_fields(self, fields: FieldSet) -> "ManagedEntry":
@@ -78,7 +78,7 @@ def from_messages(messages: Iterable[meta.ManagedFieldsEntry]) -> Entries:
 
 
 def to_message(owner: Owner, entry: ManagedEntry) -> meta.ManagedFieldsEntry:
-    """Converts an entry to a ManagedFieldsEntry. `time` stays unset, because it is stored separately."""
+    """Converts an entry to a ManagedFieldsEntry, without `time`: `packing.py` stores that uncompressed."""
     return meta.ManagedFieldsEntry(
         manager=owner.manager or None,
         operation=owner.operation,

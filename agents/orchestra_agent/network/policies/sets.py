@@ -1,6 +1,6 @@
 """Changes and reads the sets of the NetworkPolicy table in nftables, directly over netlink.
 
-That takes a hundredth of the time of running the nft program. `installer.py` uses it.
+`installer.py` uses it, because it is about 100 times faster than running the nft program.
 
 An `Element` of a set is sent as a netlink attribute with its key, optionally followed by a second attribute.
 It is the tuple (key, type of the second attribute, bytes of the second attribute), in one of these forms:
@@ -9,6 +9,8 @@ It is the tuple (key, type of the second attribute, bytes of the second attribut
     (key, VALUE, value)             an entry of a map
     (first key, LAST_KEY, last key) a range of ports
     (key, FLAGS, flags)             the end of a range of IP addresses, whose start is a separate element
+
+`table.py` defines these four attribute types.
 
 A `SetChange` is (name of a set, True to add or False to delete, elements). A netlink `Request` is (message
 type, flags, body).
@@ -41,7 +43,7 @@ _NFTA_SET_ELEM_EXPR = 7
 _NFTA_DATA_VALUE = 1
 _NFTA_EXPR_DATA = 2
 _NFTA_COUNTER_PACKETS = 2
-# The struct nfgenmsg with which each message begins.
+# The struct nfgenmsg with which each message begins. INET is the table's family, `inet` (IPv4 and IPv6).
 _HEADER: Final = bytes((INET, 0, 0, 0))
 # The size of an attribute's header, of a netlink message's header, and an allowance for the two messages that
 # begin and end a transaction.
@@ -96,8 +98,8 @@ class SetsConnection(Netlink):
     def _transact(self, requests: Sequence[Request]) -> None:
         if requests:
             needed = _BATCH_OVERHEAD_BYTES + sum(_MESSAGE_HEADER_BYTES + len(body) for _, _, body in requests)
-            max_bytes = self.grow_send_buffer(needed)
-            for batch in _batches(requests, max_bytes):
+            sendable_bytes = self.grow_send_buffer(needed)
+            for batch in _batches(requests, sendable_bytes):
                 nftables.commit_requests(self, batch)
 
 

@@ -61,7 +61,8 @@ def receive_tree(frames: FrameStream, root: Path, hashes: Path, disk_budget: Dis
     local_tree, hash_cache = _scan_tree(root, tree.load_hashes(hashes), touched=set())
     for entry in local_tree.values():
         frames.send(entry=entry)
-    # `room` is the bytes and the inodes that this disk can spare.
+    # `room` is [bytes, inodes] that this disk can spare. The sender checks that the copy fits before it
+    # sends anything. Only the presence of `end` matters here, since there is no checksum yet.
     frames.send(end="", room=disk_budget.remaining())
     hashes.unlink(missing_ok=True)
     tree.sync_directory(hashes.parent)
@@ -116,9 +117,10 @@ class _Writer:
         # The metadata that each path is to have: from the first scan, or from the sender's latest frame.
         self._entries = entries
         self._disk_budget = disk_budget
-        # The entry to which the next blocks belong, and its file descriptor; -1 unless it is a regular file.
-        self._file = -1
+        # The entry to which the next blocks belong.
         self._current = Entry()
+        # Its file descriptor, or -1 unless it is a regular file.
+        self._file = -1
         # The paths that were changed. `finish` sets their metadata at the end, since writing would alter it.
         self.touched: set[bytes] = set()
 
@@ -190,10 +192,10 @@ class _Writer:
                 os.mknod(safe_path, stat.S_IFMT(entry.mode) | 0o600, entry.device)
 
     def _link(self, entry: Entry) -> None:
-        with self._safe_path(entry.same_as) as first, self._safe_path_for_change(entry.path) as safe_path:
-            if not (os.path.lexists(safe_path) and os.path.samestat(os.lstat(first), os.lstat(safe_path))):
+        with self._safe_path(entry.same_as) as source, self._safe_path_for_change(entry.path) as safe_path:
+            if not (os.path.lexists(safe_path) and os.path.samestat(os.lstat(source), os.lstat(safe_path))):
                 _remove(safe_path)
-                os.link(first, safe_path, follow_symlinks=False)
+                os.link(source, safe_path, follow_symlinks=False)
 
     def _begin_entry(self, entry: Entry) -> None:
         """Records an entry's new metadata. Resizes a regular file, and opens it for the next blocks."""

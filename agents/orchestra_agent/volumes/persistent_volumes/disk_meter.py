@@ -33,12 +33,13 @@ class DiskMeter:
 
     async def run(self) -> None:
         """Measures until it is cancelled."""
-        last = None
+        last_report = None
         while True:
             try:
                 async with asyncio.timeout(_INTERVAL_SECONDS if self._folders else None):
                     await self._folders_changed.wait()
-                last = None
+                # `set_folders` was called, so report even if the measurements are unchanged.
+                last_report = None
             except TimeoutError:
                 pass
             self._folders_changed.clear()
@@ -46,8 +47,8 @@ class DiskMeter:
                 continue
             # A thread is needed, because a folder may be on a file server that does not answer.
             report = await asyncio.to_thread(_measure, self._folders)
-            if report != last:
-                last = report
+            if report != last_report:
+                last_report = report
                 self._report(report)
 
 

@@ -56,7 +56,7 @@ class ServerConnection(BaseConnection):
 
         Open calls continue.
         """
-        # `control` handles connection-level frames. Its `drain` queues the GOAWAY.
+        # This queues a GOAWAY and a ping. The answer to the ping shows that the client has read the GOAWAY.
         self.http2.control.drain()
         self.flush_soon()
 
@@ -94,21 +94,21 @@ class ServerConnection(BaseConnection):
     def handle(self, event: Event) -> None:
         """Handles an event of the state machine. `ended` means that the client has finished the stream."""
         kind, stream, value, ended = event
-        call = None if stream is None else stream.owner
+        owner = None if stream is None else stream.owner
         try:
             if kind == http2.DATA:
-                if call is not None:
-                    call.receive(value, ended)
+                if owner is not None:
+                    owner.receive(value, ended)
             elif kind == http2.HEADERS:
                 if stream.id > self._newest_request_id:
                     self._newest_request_id = stream.id
                     self._begin(stream, grpc_headers.parse_request_headers(value), ended)
-                elif call is not None:
+                elif owner is not None:
                     # Trailers, which end a request.
-                    call.receive(b"", ended=True)
+                    owner.receive(b"", ended=True)
             elif kind == http2.RESET:
-                if call is not None:
-                    call.on_cancelled()
+                if owner is not None:
+                    owner.on_cancelled()
             elif kind == http2.PING_DELAYED:
                 # The acknowledgment of a ping is due in `value` seconds.
                 if self._ping_ack_timer is None:
@@ -116,13 +116,13 @@ class ServerConnection(BaseConnection):
             elif kind == http2.DRAINED:
                 # The client has read the GOAWAY, and will open no more streams.
                 self.server.drained(self)
-            elif kind == http2.WRITABLE and call is not None:
+            elif kind == http2.WRITABLE and owner is not None:
                 # The stream's queued data has been sent, so its writer may continue.
-                call.on_writable()
+                owner.on_writable()
         except StreamFailure as failure:
             self.sender.reset(stream, failure.code)
-            if call is not None:
-                call.on_cancelled()
+            if owner is not None:
+                owner.on_cancelled()
 
     def _answer_ping(self) -> None:
         self._ping_ack_timer = None
@@ -130,7 +130,11 @@ class ServerConnection(BaseConnection):
         self.flush()
 
     def _begin(self, stream: Http2Stream, headers: RequestHeaders, ended: bool) -> None:
-        """Creates the owner of a new stream. `headers.rejection` is set if the request is not a gRPC call."""
+        """Creates the owner of a new stream.
+
+        `headers.rejection` is None for a gRPC call. For any other request, it is the HTTP error to send if
+        the port serves only gRPC.
+        """
         server = self.server
         if headers.rejection is not None and server.web is not None:
             # `web` is the server's handler for plain HTTP requests. Clients such as curl can be slow to

@@ -27,7 +27,6 @@ class RolesReconciler:
     """Reconciles all ClusterRoles and ClusterRoleBindings together, and the default Roles."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` is the API's object store. Its random generator adds jitter to the retry delays.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self.informers = (
@@ -39,7 +38,8 @@ class RolesReconciler:
             informer.subscribe(self._changed)
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # `latest` returns the new object, or the old one if it was deleted.
+        # `latest` returns the new object, or the old one if it was deleted. The default Roles are all in
+        # SYSTEM_NAMESPACE (kube-system), so Roles in other namespaces do not matter.
         if latest(old, new).metadata.namespace in ("", SYSTEM_NAMESPACE):
             self.queue.add(_ALL)
 

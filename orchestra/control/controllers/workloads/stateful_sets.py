@@ -93,14 +93,15 @@ class StatefulSetReconciler:
             return DONE
         # The set's ControllerRevisions, after making sure that the newest has the current template.
         history = await self._history.ensure(owner)
-        delayed_replacements = self._backoff.state_of(owner).held
+        delayed_replacement_count = self._backoff.state_of(owner).held
         observed = StatefulSetObserved(
-            owner, self._dependents.owned_or_adoptable(owner), history, delayed_replacements
+            owner, self._dependents.owned_or_adoptable(owner), history, delayed_replacement_count
         )
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
-        # This sets the claims' ownerReferences. `plan.waiting` has the ordinals of the pods that OrderedReady
-        # holds up behind an unavailable pod. It keeps a scale-down from deleting their claims too early.
+        # With `whenScaled: Delete`, this makes each pod that a scale-down removes the owner of its claims, so
+        # that they are deleted with it. That is postponed for the ordinals in `plan.waiting`: the pods that
+        # OrderedReady holds up behind an unavailable pod.
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
         # The status counts the pods as they are after these changes, which the cache does not show yet.
@@ -183,7 +184,7 @@ class StatefulSetReconciler:
             is_delete = actions.delete and not actions.create
             return ReplicaFailure("FailedDelete" if is_delete else "FailedCreate", str(error))
         state = self._backoff.state_of(owner)
-        # `round` counts the back-off's delays so far, and `cause` says why the last pod ended.
+        # `round` is 0 until a replacement has been delayed. `cause` says why the last pod ended.
         if state.round and sum(map(is_ready, actions.ownership.owned)) < owner.spec.replicas:
             return ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         return None

@@ -22,7 +22,7 @@ _SEVERITY: Final = {pb.BAD: 0, pb.BUSY: 1, pb.IDLE: 2, pb.WELL: 3}
 
 
 class Cause(Enum):
-    """The cause of a fault of a Service's port."""
+    """The cause of a fault of a Service's port. Callers use it to filter faults or change their severity."""
 
     OTHER = auto()
     # The selector matches no pod.

@@ -1,4 +1,4 @@
-"""Creates the Raft state machine (`RaftCore`) of a starting member, from the contents of its data directory.
+"""Creates a starting member's `RaftCore`, which runs the Raft algorithm, from its data directory.
 
 A member is one server of the Raft group that replicates the cluster's key-value store. The class `Member`
 calls this module once. The directory has the hard state (term, vote and commit index), the metadata of the

@@ -26,7 +26,7 @@ class PodUsage(NamedTuple):
 class MetricReading(NamedTuple):
     """An adapter's response for one metric."""
 
-    # When the request was sent.
+    # When the request was sent. It counts as the time of the measurement.
     asked_ns: int
     # For each item: (name of the measured object, such as a pod, and the metric's value in thousandths).
     items: Sequence[tuple[str, int]] = ()
