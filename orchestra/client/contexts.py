@@ -26,7 +26,7 @@ _CONFIG_BYTES_MAX = 1 << 20
 # An unquoted value that YAML reads as a string, unless it is one of _YAML_KEYWORDS. It begins in one of
 # these ways, none of which YAML reads as a number:
 # - with a letter, as in `default`;
-# - with a digit, and later a letter such as g or k, as in `7k2` (but not `0x1f` or `1e3`);
+# - with a digit, and later a letter that rules out a number, as in `7k2` (but not `0x1f` or `1e3`);
 # - with an IPv4 address and a port, as in `10.0.0.5:7070`.
 _WORD = r"(?:[A-Za-z]|[0-9][\w.]*?[g-np-su-wyz]|[0-9]+(?:\.[0-9]+){3}:[0-9])(?:[\w+/=.,@:-]*[\w+/=])?"
 # `KEY:` or `KEY: VALUE`, indented by up to two levels. The groups are the indentation, the key and the value.

@@ -1,8 +1,7 @@
 """The interface between a master and its key-value store, with leader election and the list of masters.
 
 A master is a control plane server. The masters elect one of themselves as the leader, which runs the
-controllers. Its "term" is the time for which it is the leader. If the masters form a Raft group, the leader
-is the master that leads that group.
+controllers. If the masters form a Raft group, the leader is the master that leads that group.
 
 `run.py` assembles a master on top of a `StoreBackend`. There are three implementations: `embedded_backend.py`
 (the masters form a Raft group), `etcd_backend.py` (an external etcd), and `processes/linked_backend.py`. The
@@ -71,9 +70,10 @@ class StoreBackend(Protocol):
         ...
 
     def image_replica_count(self) -> int:
-        """Returns how many masters store the container images of Orchestra's built-in image registry.
+        """Returns how many masters should have a copy of each image in Orchestra's built-in image registry.
 
-        The registry acknowledges a pushed blob only when a majority of them has it.
+        These are all members of the Raft group or, on etcd, the running masters that have the registry. A
+        pushed blob is acknowledged only when a majority of them has it.
         """
         ...
 
@@ -86,11 +86,10 @@ class StoreBackend(Protocol):
         ...
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Starts tasks that only the leader runs. The supervisor stops them when the term ends.
+        """Starts tasks that only the leader runs. The supervisor stops them when the leadership ends.
 
-        `recorder` records Kubernetes Events. One of the tasks takes scheduled backups of the cluster. Besides
-        the store, a backup can include the built-in registry's images and the files in PersistentVolumes,
-        which it reads through `items`.
+        `recorder` records Kubernetes Events. One task takes scheduled backups, and uses `items` to read the
+        data outside the store: the built-in registry's images and the files in PersistentVolumes.
         """
         ...
 

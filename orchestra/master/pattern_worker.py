@@ -22,7 +22,7 @@ from typing import Final
 from orchestra.base.errors import Unavailable
 from orchestra.objects.pattern_worker_hook import PatternAnswer
 
-# The kernel kills the process with SIGPROF when one request has taken this much CPU time.
+# The kernel kills the child process with SIGPROF when one request has taken this much CPU time.
 CPU_SECONDS_MAX: Final = 3.0
 _IDLE_SECONDS: Final = 30.0
 _CACHED_PATTERNS: Final = 8
@@ -39,7 +39,8 @@ def compile_and_match(
     The answer has RE2's error message or "", the number of instructions in the compiled pattern, the CPU time
     of compiling, and the start and end of each match.
 
-    Returns None if that takes more than CPU_SECONDS_MAX. Raises: Unavailable if the process does not work.
+    Returns None if compiling and matching together take more than CPU_SECONDS_MAX.
+    Raises: Unavailable if the child process cannot be started, or keeps exiting.
     """
     global _process  # noqa: PLW0603 - a master has one such process
     with _lock:

@@ -1,4 +1,4 @@
-"""Restores the node's pods, ConfigMaps and volumes from its disk at start, and stores their later changes.
+"""Restores the API objects that the node needs from its disk at start, and stores their later changes.
 
 With this copy (`local_store.py`), a node that boots without reaching a master (a server of the control plane)
 still runs its pods and serves its Services. `agent.py` calls `Persistence.start` once.
@@ -29,9 +29,9 @@ class Persistence:
 
     A component's `dump` method serializes its state. The store calls it only when it writes the file.
 
-    updates: starts and stops pods.
+    updates: applies the masters' updates of pods, by starting and stopping the pods.
     configs: the ConfigMaps and Secrets that the node's pods use.
-    volumes: the node's PersistentVolumes and their claims.
+    volumes: the node's PersistentVolume and PersistentVolumeClaim objects.
     catalog: the Services and their endpoints.
     session: the connection to a master. Its event `synced` is set once a master has sent the node's objects.
     master_wait_seconds: how long to wait for a master before stored pods start without one.

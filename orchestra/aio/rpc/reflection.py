@@ -46,6 +46,7 @@ def _proto(file: Any) -> FileDescriptorProto:
 
 _V1_POOL: Final = _build_v1_pool()
 _POOLS: Final = (descriptor_pool.Default(), _V1_POOL)
+# The descriptors of the reflection service: v1alpha and v1.
 SERVICES: Final[tuple[Any, ...]] = (
     pb.DESCRIPTOR.services_by_name["ServerReflection"],
     _V1_POOL.FindServiceByName("grpc.reflection.v1.ServerReflection"),

@@ -32,6 +32,7 @@ class StreamsService:
     @with_encoded_requests
     async def Open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
         request = _request_in(await anext(requests, b""))
+        # The context variable CALLER holds the authenticated client of this call.
         caller = CALLER.get()
         # `right_to_open` returns the permission that this type of stream needs, such as for pods/exec.
         await caller.require(right_to_open(request))
@@ -51,8 +52,8 @@ def _request_in(message: bytes) -> streams.StreamRequest:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is not a StreamInput") from None
-    # `what` is the protobuf oneof with the type of stream. The type `use` is for Orchestra's scale to zero.
-    # Such a stream connects to no pod, but keeps a Service's workloads scaled up until the call ends.
+    # `what` is a protobuf oneof with one field for each type of stream. A `use` stream connects to no pod.
+    # While it is open, it keeps Orchestra from scaling a Service's idle workloads to zero.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
     return first.open

@@ -24,14 +24,14 @@ from orchestra.objects.codec.wire import count_values
 OBJECT_VALUES_MAX: Final = 300_000
 # The limit for etcd's API. An etcd Txn request has fewer than 4,000 values, unless it contains other Txns.
 ETCD_VALUES_MAX: Final = 10_000
-# A shorter request is parsed in a few milliseconds, whatever it holds.
+# A request of up to this size is parsed in a few milliseconds, whatever it holds.
 _SHORT_BYTES: Final = 32 << 10
 # Counting up to this many values is fast enough for the event loop.
 _FEW_VALUES: Final = 1000
 # The messages of a stream are counted on the event loop, so they have a lower limit.
 _STREAMED_VALUES_MAX: Final = 10_000
 # The gRPC services whose streams have no limit. "Agents" receives large batches of statuses from the node
-# agents (Orchestra's kubelets). Its callers are authorized before their first message is read.
+# agents (Orchestra's kubelets). A call is authorized before its first message is read.
 _UNLIMITED_STREAMS: Final = ("Agents",)
 
 

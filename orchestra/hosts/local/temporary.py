@@ -37,7 +37,7 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
 
 
 def _remove(data_dir: Path, keeps_volumes: bool) -> None:
-    # A volume's files are in NODE/volumes/VOLUME/data.
+    # Each node has a folder in `data_dir`, and keeps a volume's files in NODE/volumes/VOLUME/data.
     if keeps_volumes and any(map(_may_have_data, data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}"))):
         return
     shutil.rmtree(data_dir, ignore_errors=True)
@@ -51,6 +51,7 @@ def _may_have_data(volume: Path) -> bool:
 if __name__ == "__main__":
     from orchestra_agent.network.rootless import user_namespace
 
+    data_directory = Path(sys.argv[1])
     # Become root in a user namespace that maps the subordinate ids, which allows deleting their files.
-    user_namespace.enter_for(Path(sys.argv[1]))
-    _remove(Path(sys.argv[1]), keeps_volumes=len(sys.argv) > 2)
+    user_namespace.enter_for(data_directory)
+    _remove(data_directory, keeps_volumes=len(sys.argv) > 2)

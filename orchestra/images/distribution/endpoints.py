@@ -56,7 +56,7 @@ class RegistryEndpoint:
     socket: str = ""
     # Whether the client follows redirects.
     redirects: bool = True
-    # Whether the caller has another server to try. If so, it does not retry this one after a server error.
+    # Whether there is another server to try. If so, a server error from this one is not retried.
     has_fallback: bool = False
 
 

@@ -28,7 +28,7 @@ _FETCHES_MAX: Final = 8
 
 
 class RegistryMasters(Protocol):
-    """The addresses of the cluster's masters, and how many of them store images."""
+    """The addresses of the cluster's masters, and how many of them should have a copy of each piece."""
 
     def addresses(self) -> tuple[str, ...]: ...
 

@@ -116,8 +116,7 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
     "SubjectRulesReviewStatus": {
         "": "The rules of the caller's roles.",
         "evaluationError": "Why some rules could not be listed.",
-        # "A node" is a kubelet's identity. Its permissions come from the node authorizer, not from RBAC
-        # rules.
+        # A kubelet, for example, gets its permissions from the node authorizer, which has no rules to list.
         "incomplete": "Whether the caller may have more permissions than the rules show, as a node does.",
         "nonResourceRules": "The rules for non-resource URLs.",
         "resourceRules": "The rules for API resources.",

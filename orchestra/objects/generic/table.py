@@ -45,7 +45,7 @@ _TYPES: Final[dict[str, dict[str, str]]] = {
     "validatingwebhookconfigurations.admissionregistration.k8s.io": {"Webhooks": "integer"},
     "volumeattachments.storage.k8s.io": {"Attached": "boolean"},
 }
-# Kubernetes' columns in Kubernetes' order, for the resources for which `orchestra get` prints them otherwise.
+# Kubernetes' columns in Kubernetes' order, for the resources whose columns differ in `orchestra get`.
 # `*` marks the columns that only `-o wide` shows.
 _ORDERS: Final = {
     "events": "LAST SEEN,TYPE,REASON,OBJECT,SUBOBJECT*,SOURCE*,MESSAGE,FIRST SEEN*,COUNT*,NAME*",

@@ -25,7 +25,7 @@ class Target(NamedTuple):
 
     @property
     def number(self) -> int:
-        """The port's number, or 0 if it is given by name or not at all."""
+        """The port's number, or 0 if the port is a name, missing, or above 65535."""
         is_number = self.port.isdecimal() and len(self.port) <= 5 and int(self.port) < 65536
         return int(self.port) if is_number else 0
 
@@ -116,9 +116,9 @@ def ready_endpoints(
 def declared_port(pod: core.Pod, slice_port: int) -> int:
     """Translates the port number in an EndpointSlice back to the containerPort that the pod declares.
 
-    Unlike in Kubernetes, the two can differ. A node whose pods share its network may assign a container
-    another port than the declared one, and the slice lists the assigned port. Orchestra's extra field `ports`
-    in the container's status has both numbers: the assigned one is `hostPort`.
+    Unlike in Kubernetes, the two can differ. Some Orchestra nodes run all pods in the host's network
+    namespace, and may assign a container another port than the declared one. The slice lists the assigned
+    port. Orchestra's extra field `ports` in the container's status has both; the assigned one is `hostPort`.
     """
     statuses = (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
     declared = {port.hostPort: port.containerPort for status in statuses for port in status.ports}

@@ -4,9 +4,10 @@ A Pod is a group of containers that run together on one node. The base class in 
 attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Writes through
-Orchestra's own gRPC API just get a warning, because version 0.4.0 accepted such objects, and existing
-programs must keep working. `errors.with_kubernetes_path(ours, theirs)` makes REST clients get the field path
-that Kubernetes reports for a violation. FINISHED has the pod phases Succeeded and Failed.
+Orchestra's own gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects, and existing
+programs must keep working. All violations from `validate_before_defaults` are of this kind.
+
+FINISHED has the pod phases Succeeded and Failed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -162,8 +163,8 @@ class PodStrategy(Strategy[core.Pod]):
         grace = (
             options.gracePeriodSeconds
             if options.HasField("gracePeriodSeconds")
-            # This is terminationGracePeriodSeconds, but at least 1 for a StatefulSet's pod that must stop
-            # before its replacement starts. With 0, the object would be removed while the pod still runs.
+            # This is terminationGracePeriodSeconds, but at least 1 for a StatefulSet's pod, unless it opts
+            # out. With 0, the object would be removed, and its replacement started, while the pod still runs.
             else default_grace_seconds(obj)
         )
         # Kubernetes treats a negative grace period as one second.
@@ -177,13 +178,14 @@ class PodStrategy(Strategy[core.Pod]):
                 errors.not_empty_if_set(
                     path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode"
                 )
-        # An update must not omit any of a container's stored resize policies.
+        # An update through the REST API must not omit any of a container's stored resize policies.
         stored = old.spec.containers if old is not None else ()
         for index, (container, known) in enumerate(zip(obj.spec.containers, stored, strict=False)):
             if len(container.resizePolicy) < len(known.resizePolicy):
                 why = "pod updates may not change fields such as this one: repeat the stored policies"
                 path = f"spec.containers[{index}].resizePolicy"
-                errors.with_kubernetes_path(path, "spec").forbidden(path, why)
+                # REST clients get the field path "spec" in the error, as they do from Kubernetes.
+                errors.with_kubernetes_path(path, kubernetes_path="spec").forbidden(path, why)
 
     def validate(self, errors: "FieldErrors", obj: core.Pod) -> None:
         from orchestra.objects.validation.pod.spec import validate_pod
@@ -211,7 +213,7 @@ class PodStrategy(Strategy[core.Pod]):
     def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
         from orchestra.objects.validation.pod.warnings import template_warnings
 
-        # Despite its name, this function also accepts a pod.
+        # `path` is the field path of a pod template, or "" for a pod.
         return template_warnings(obj, path="")
 
     def update_warnings(self, new: core.Pod, old: core.Pod) -> "Iterable[Violation]":

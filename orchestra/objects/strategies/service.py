@@ -121,7 +121,7 @@ class ServiceStrategy(Strategy[core.Service]):
             spec.allocateLoadBalancerNodePorts = True
 
     def prepare_create(self, obj: core.Service, now_ns: int) -> None:
-        # This writes the cluster IPs in their canonical form, and clears an ExternalName's IP families.
+        # This puts the cluster IPs in canonical form, and clears the IP families for type ExternalName.
         normalize_addresses(obj.spec)
 
     def prepare_update(self, new: core.Service, old: core.Service, now_ns: int) -> None:

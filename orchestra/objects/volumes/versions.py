@@ -14,7 +14,7 @@ from orchestra.pb import storage
 
 # These are annotations of a volume. VERSION has the form GENERATION.SERIAL; see `Version`.
 VERSION: Final = "orchestra.dev/version"
-# Tells the user what such a repair has found, for example that the store lacked the volume, or named the
+# Tells the user what `volume_recovery` has found, for example that the store lacked the volume, or named the
 # wrong node for it. It stays until a user removes it.
 FOUND: Final = "orchestra.dev/found"
 # Why the volume's node cannot make the volume available.
@@ -29,7 +29,7 @@ class Version(NamedTuple):
     # Rises with each call of `advance`, such as when a snapshot of the volume is added or removed. A new
     # generation does not reset it.
     serial: int
-    # The capacity in bytes. A volume never shrinks, so a larger size is newer.
+    # `spec.capacity` in bytes. A volume never shrinks, so a larger size is newer.
     size: int
 
 

@@ -1,7 +1,7 @@
 """Reads and writes ControllerRevisions, which hold the template history of StatefulSets and DaemonSets.
 
 A ControllerRevision's data is a strategic merge patch that restores the workload's pod template, as kubectl
-expects. The controllers of these kinds and the `rollout` commands use this module.
+expects. The controllers of these kinds and the `orchestra rollout` commands use this module.
 """
 
 import json
@@ -58,7 +58,7 @@ def hash_of(revision: apps.ControllerRevision) -> str:
 
 
 def oldest_first(revisions: Iterable[apps.ControllerRevision]) -> list[apps.ControllerRevision]:
-    """Returns the revisions sorted, oldest first."""
+    """Returns the revisions sorted by revision number, then by creation time and name."""
     return sorted(
         revisions,
         key=lambda each: (each.revision, each.metadata.creationTimestamp.seconds, each.metadata.name),

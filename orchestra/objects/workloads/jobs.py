@@ -13,6 +13,7 @@ INDEX: Final = "batch.kubernetes.io/job-completion-index"
 # Pod annotations for backoffLimitPerIndex: the counted and the ignored failures of the index's earlier pods.
 INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 INDEX_IGNORED_FAILURES: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
+# On a CronJob's Job, this annotation holds the time for which the Job was scheduled.
 SCHEDULED_AT: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 
 COMPLETE: Final = "Complete"

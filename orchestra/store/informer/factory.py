@@ -59,21 +59,21 @@ class Informers:
         Returns the informers of those kinds, in a mapping that changes as kinds are added and removed.
         `parts` is a bit mask of the parts of an object (metadata, spec, status) whose changes matter.
         """
-        caches: dict[Kind, Informer] = {}
+        informers: dict[Kind, Informer] = {}
 
         def update(kind: Kind) -> None:
             if kind not in self._objects.kinds:
-                caches.pop(kind, None)
+                informers.pop(kind, None)
             elif is_wanted(kind):
-                cache = self.of(kind)
-                if caches.get(kind) is not cache:
-                    caches[kind] = cache
-                    cache.subscribe(handler, parts=parts)
+                informer = self.of(kind)
+                if informers.get(kind) is not informer:
+                    informers[kind] = informer
+                    informer.subscribe(handler, parts=parts)
 
         self.follow_kinds(update)
         for kind in self._objects.kinds.stored():
             update(kind)
-        return caches
+        return informers
 
     def follow_kinds(self, listener: Callable[[Kind], None]) -> None:
         """Calls `listener` with each kind that the registry adds, replaces or removes while `run` runs."""
@@ -110,7 +110,7 @@ class Informers:
             try:
                 for informer in list(self._informers.values()):
                     self._start(informer)
-                # This only waits to be cancelled: a crash that leads to a restart is not a "failure".
+                # This only waits to be cancelled. A crashed informer is restarted, and does not end the wait.
                 await supervisor.wait_for_failure()
             finally:
                 unsubscribe()

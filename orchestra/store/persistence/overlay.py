@@ -1,7 +1,7 @@
 """A `Disk` that never writes, for taking a backup from the data directory of a stopped master.
 
-A master is a control-plane server. `Disk` is the interface through which its store accesses files, and
-`SystemDisk` is the implementation that uses the real file systems.
+A master is a control plane server. `Disk` is the interface through which the master's key-value store
+accesses files, and `SystemDisk` is the implementation that uses the real file systems.
 """
 
 import errno

@@ -176,7 +176,7 @@ class ClientCall:
         stream = self._stream = connection.sender.open()
         # The connection passes a stream's events to its owner.
         stream.owner = self
-        # `single` requires exactly one response, and `compressible` accepts compressed responses.
+        # With `single`, the server must send exactly one response. With `compressible`, it may compress them.
         self._messages = MessageBuffer(
             connection.sender,
             stream,
@@ -192,8 +192,8 @@ class ClientCall:
             self._writing = connection.loop.create_task(self._write_all(request))
         self._wake()
         if len(connection.http2.streams) == 1:
-            # The connection was idle, and the server may have closed it meanwhile. Delay the flush by one
-            # event loop iteration, in which a close is noticed. The call then fails unsent, safe to retry.
+            # The connection was idle, and the server may have closed it meanwhile. Flush only after the event
+            # loop has polled the socket. If it is closed, the call then fails unsent, and is safe to retry.
             connection.flush_after_poll()
         else:
             connection.flush_soon()
@@ -225,7 +225,7 @@ class ClientCall:
             self.end(Code.CANCELLED, f"the requests failed: {error!r}", reset=ErrorCode.CANCEL)
 
     def receive_fields(self, block: HeaderBlock, ended: bool) -> None:
-        """Handles the response headers, or the trailers if the stream has `ended`."""
+        """Handles a block of HTTP/2 header fields: the response headers, or the trailers if `ended`."""
         if not ended:
             if self._response_headers is not None:
                 raise StreamFailure(ErrorCode.PROTOCOL_ERROR, "headers in the middle of a call")
@@ -363,7 +363,7 @@ class ClientCall:
             self.cancel()
             raise
 
-    # The caller calls these.
+    # The code that has made the call uses these.
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._response().__await__()

@@ -26,7 +26,7 @@ from orchestra.store.objects import ObjectStore
 _KUBELET_PORT: Final = "10250"
 # For each page, what the agent is asked for:
 # - HEALTH: nothing. An answer shows that the agent is connected.
-# - EXPOSITION: the agent's own metrics, as text in Prometheus' format.
+# - EXPOSITION: the agent's own metrics, as Prometheus text in the answer's field `exposition`.
 # - TOTALS: only the CPU time and memory in use.
 # - COUNTERS: all usage measurements, including disk usage, which is slow to measure.
 # - SUMMARY: the same as COUNTERS, and the current rate of CPU usage.
@@ -59,8 +59,7 @@ class NodeProxy:
 
         Returns None if the response has already been streamed to the client.
         """
-        # `call.target` describes the URL /api/v1/nodes/{name}/proxy/{path_suffix}. `target` has the parts of
-        # that name, which has the form [SCHEME:]NODE[:PORT].
+        # The URL is /api/v1/nodes/{name}/proxy/{path_suffix}, and its name has the form [SCHEME:]NODE[:PORT].
         target = parse_target(call.target.name)
         page = call.target.path_suffix.strip("/")
         node = await self._objects.get(NODE, "", target.name)
@@ -72,6 +71,7 @@ class NodeProxy:
                 port=streams.PortRequest(port=target.number, node=target.name)
             )
             address = next((each.address for each in node.status.addresses), target.name)
+            # The connection goes through the agent. `address` is only used in HTTP headers and URLs.
             return await self._proxy.forward(call, target.scheme, stream_request, address)
         is_log = page.partition("/")[0] == "logs"
         if page not in _DETAIL_BY_PAGE and not is_log:
@@ -88,8 +88,8 @@ class NodeProxy:
             return HttpResponse(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
         if stats.exposition:
             return HttpResponse(200, _PROMETHEUS_HEADERS, stats.exposition.encode())
-        _, fields = parse_selectors(POD, labels="", fields=f"spec.nodeName={target.name}")
-        encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
+        _label_selector, on_node = parse_selectors(POD, labels="", fields=f"spec.nodeName={target.name}")
+        encoded = (await self._objects.list_encoded(POD, "", fields=on_node)).items
         if page == "pods":
             return await _send_pods(call, encoded)
         kubelet_metrics = await import_in_thread("orchestra.api.rest.monitoring.kubelet_metrics")

@@ -41,7 +41,7 @@ class RegistrationQueue:
 
     def __init__(self) -> None:
         self.slots = asyncio.Semaphore(SLOTS)
-        # The number of agents that wait for a slot or hold one.
+        # How many agents wait for a slot or hold one. `AgentHub` uses it to estimate the number of nodes.
         self.length = 0
 
     async def acquire(self) -> RegistrationSlot:

@@ -35,7 +35,7 @@ class StatusThrottle(Generic[K]):
         self._now_ns = clock.monotonic_ns
         self._is_burst = is_burst
         self._requeue = requeue
-        # The content of the bucket at the time `_filled_ns`.
+        # The number of tokens in the bucket, and when that number was last computed.
         self._tokens = float(TOKENS_MAX)
         self._filled_ns = self._now_ns()
         # The waiting keys, oldest first, each with the time at which it began to wait.

@@ -26,7 +26,7 @@ _CONVENTIONAL_OFFSET = 10
 
 
 class DnsServiceReconciler:
-    """Keeps the Service kube-dns in the namespace kube-system."""
+    """Ensures that the Service kube-dns exists, with a cluster IP in the current Service range."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
@@ -47,8 +47,8 @@ class DnsServiceReconciler:
         return [DNS_SERVICE]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        # The Service itself, the default ServiceCIDR (`kubernetes`), or the namespace kube-system. `latest`
-        # returns `new`, or `old` if the object was deleted.
+        # The keys of the Service, the default ServiceCIDR (whose name is KUBERNETES) and the namespace
+        # kube-system. `latest` returns `new`, or `old` if the object was deleted.
         if key_of(latest(old, new)) in (DNS_SERVICE, ("", KUBERNETES), ("", DNS_SERVICE[0])):
             self.queue.add(DNS_SERVICE)
 

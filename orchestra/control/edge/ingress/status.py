@@ -85,10 +85,11 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
         for name, each in (("HTTP", http), ("HTTPS", https))
         if not each.nodes
     )
-    # The ports on which each node serves HTTP and HTTPS, by the node's addresses.
+    # The ports on which each node serves HTTP and HTTPS, by the node's ExternalIPs or else its InternalIPs.
     node_ports: dict[tuple[str, ...], list[int]] = {}
     for node in (*http.nodes, *https.nodes):
         node_ports.setdefault(node.public_addresses, []).append(node.port)
+    # Nodes have loopback addresses only in a local cluster, which runs entirely on one machine.
     has_reachable_node = any(not ip_address(ip).is_loopback for addresses in node_ports for ip in addresses)
     if service is not None and has_reachable_node:
         for each in service.status.loadBalancer.ingress:
@@ -101,6 +102,7 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
                 continue
             for address in addresses:
                 entry = status.loadBalancer.ingress.add(ip=address)
+                # List the ports only if they are not the standard ones.
                 if set(ports) != {80, 443}:
                     for port in sorted(set(ports)):
                         entry.ports.add(port=port, protocol="TCP")
@@ -145,7 +147,6 @@ class IngressStatusReconciler:
         self._untracked: dict[Key, _ServedIngress] = {}
         # The report that is common to all Ingresses. It is None until every ready proxy node has reported.
         self._common_report: StatusReport | None = None
-        # Starts a sweep.
         self._needs_sweep = asyncio.Event()
         # The new Ingresses that wait for the nodes to apply their routes.
         self._new: dict[Key, _ServedIngress] = {}
@@ -292,12 +293,11 @@ class IngressStatusReconciler:
         """Returns the report for one Ingress: the common report, and the Ingress's own problems."""
         source = source_of(*key)
         proxies = self._edge.proxies
-        why = proxies.refusal_reason(source)
+        rule_error = proxies.refusal_reason(source)
         problems = [*served.problems, *common.problems]
-        if why:
-            problems.append(
-                Problem("RefusedByProxy", f"The proxy answers 500 for a rule that it cannot serve: {why}")
-            )
+        if rule_error:
+            message = f"The proxy answers 500 for a rule that it cannot serve: {rule_error}"
+            problems.append(Problem("RefusedByProxy", message))
         for name in served.certificates:
             if refusal := proxies.refusal_reason(name):
                 problems.append(
@@ -381,9 +381,10 @@ def _path_of(match: bytes) -> str:
 def _conflict_problems(conflicts: list[RouteConflict]) -> Iterator[Problem]:
     """Yields a problem for each conflict that an Ingress has lost.
 
-    When two sources define the same path or a certificate for one host, the older source is the `winner`.
-    `match` identifies the losing rule, and is None in a conflict over a certificate. An empty `winner` means
-    that the host would exceed its limits. A rule that loses on both fronts yields the same problem twice.
+    When two sources define the same path or a certificate for one host, the older source is the `winner`. An
+    empty `winner` means that the host would exceed its limits. `match` is an encoded Rule with the match
+    conditions of the losing rule, or None in a conflict over a certificate. A rule that loses on both fronts
+    yields the same problem twice.
     """
     for conflict in conflicts:
         host = conflict.host.name or "all hosts"

@@ -26,8 +26,10 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
+        # Every runtime except the one named "namespaces" runs containers without Linux namespaces.
         runtime = labels.get(RUNTIME_LABEL, "")
-        # If the agent runs without root, runAsUser must be the agent's own user ID or below this limit.
+        # Only an agent without root has these labels. runAsUser must then be `agent_user_id`, or be below
+        # `user_id_limit`.
         agent_user_id = labels.get(USER_LABEL, "")
         user_id_limit = labels.get(IDS_LABEL, "")
         missing = first_unmet_requirement(shape.isolation, runtime, agent_user_id, user_id_limit)

@@ -42,6 +42,7 @@ class RecentHistory:
 
     def __init__(self, revision: int) -> None:
         self.revision = revision
+        # The oldest revision from which a watch can be served.
         self.compact_revision = revision + 1
         self.history = EventHistory()
 
@@ -272,9 +273,9 @@ class EtcdWatch:
             self._hub_watch.request_progress()
 
     def wake(self) -> None:
-        """Makes a reader that waits on the watch's own stream fail, after the store was closed.
+        """Makes a reader that waits on the watch's own stream fail. Called after the store was closed.
 
-        `restart` makes the stream reconnect. It then finds the store closed, and raises StoreUnavailable.
+        The stream tries to reconnect, finds the store closed, and raises StoreUnavailable.
         """
         if self._stream is not None:
             self._stream.restart()

@@ -20,7 +20,7 @@ class Mount:
     __slots__ = ("device", "id", "point", "root", "source", "super_options", "tags", "type")
 
     def __init__(self, line: bytes) -> None:
-        # A single space separates the fields, because the source may be empty.
+        # Split at each single space, because the mount's source may be an empty field.
         fields = line.split(b" ")
         end = fields.index(b"-", _FIXED_FIELDS)
         type_, source, *options = fields[end + 1 :]
