@@ -69,13 +69,12 @@ def plan_reset(data_dir: Path) -> list[str]:
     """Returns a description of each step of a reset, for users. It is empty if nothing is left."""
     files = SpawnerFiles(data_dir)
     steps = []
-    # The node's tag is a number that marks its processes, and from which its device names derive. It is
-    # stored in two files, so that a damaged one can be repaired.
+    # The node's tag is a random number that identifies its containers' processes and its network devices. It
+    # is stored in two files, so that a damaged one can be repaired.
     if files.tag.exists() or files.tag_copy.exists():
-        # The pids of the processes that carry this tag.
-        running = process_tags.leftovers(files.node_tag())
-        if running:
-            steps.append(f"kill {len(running)} processes of its pods")
+        container_pids = process_tags.leftovers(files.node_tag())
+        if container_pids:
+            steps.append(f"kill {len(container_pids)} processes of its pods")
         # The names of the node's network devices and of its nftables table.
         names = KernelNames(files.node_tag())
         if devices.exists(names):
@@ -126,7 +125,7 @@ def _remove(data_dir: Path) -> Sequence[str]:
                 f"{point} cannot be unmounted ({error.strerror}): run this as root"
             ) from None
     # Unlike deleting the folder `pods`, this also removes the pods' logs outside the data directory.
-    # `uids` is a function that returns the uids of the pods to keep, here an empty set.
+    # `uids` is called to get the uids of the pods to keep. `set()` is empty, so no pod is kept.
     remove_orphaned_directories(data_dir, uids=set)
     for name in _FOLDERS:
         remove_tree(data_dir / name)

@@ -29,7 +29,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 
-# Above this many pods, the series of single pods are omitted. Each pod has about six, so a scrape of 150,000
+# Above this many pods, the per-pod time series are omitted. Each pod has about six, so a scrape of 150,000
 # pods would be 100 MB.
 POD_SERIES_MAX: Final = 10_000
 
@@ -121,8 +121,8 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
-            # A large cache would block the event loop. `yield_if_due` lets other tasks run once the time that
-            # one event loop iteration may spend on building API responses is used up.
+            # `iterate_sync` is a plain iterator, so a large cache would block the event loop. `yield_if_due`
+            # lets other tasks run when needed. `for_response` selects the time budget for long API responses.
             for obj in informer.iterate_sync():
                 await yield_if_due(for_response=True)
                 yield obj

@@ -21,6 +21,7 @@ class ReachabilityReader:
     """The objects that one `can-reach` command has read, and the notes for its answer."""
 
     def __init__(self, session: Session) -> None:
+        # Has the API client, and the namespace in which the command runs.
         self.session = session
         self.nodes: dict[str, core.Node] = {}
         self.policies: list[networking.NetworkPolicy] = []
@@ -33,7 +34,7 @@ class ReachabilityReader:
         self.hidden_labels: set[str] = set()
         # The caveats to print with the answer, as an ordered set.
         self.notes: dict[str, None] = {}
-        # The cache of `list_all_namespaces`.
+        # The objects that `list_all_namespaces` has returned, by kind, so that each kind is listed only once.
         self._lists: dict[Kind, list[Any]] = {}
 
     def note(self, sentence: str) -> None:
@@ -51,7 +52,7 @@ class ReachabilityReader:
             self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *KUBERNETES_SERVICE_KEY))
 
     async def list_all_namespaces(self, kind: Kind[ObjectT]) -> list[ObjectT]:
-        """Lists a kind in all namespaces, or only in the command's current namespace if that is forbidden."""
+        """Returns a kind's objects in all namespaces, or only in the session's if that is forbidden."""
         if kind not in self._lists:
             try:
                 self._lists[kind] = list((await self.session.client.list(kind, namespace="")).items)

@@ -74,13 +74,13 @@ class Inbox:
     drain_notifier: DrainNotifier
     # Receives the nodes' disk measurements.
     resources: ResourceFeed
-    # Receives the status of the nodes' ingress proxies.
+    # Receives the status of the nodes' HTTP proxies, which serve the routes of Ingresses and Gateways.
     routes: RouteFeed
     # Receives the CPU and memory usage of autoscaled pods.
     loads: LoadFeed
     # Records which nodes can serve which images to other nodes.
     image_peers: ImagePeers
-    # Receives the demand for Services that can scale to zero.
+    # Receives reports on whether clients use the Services whose workloads can scale to zero.
     service_use: ServiceUse
     recorder: Recorder
     nodes: Informer[core.Node]
@@ -114,15 +114,16 @@ class Inbox:
             if endpoints_version is not None:
                 self._applied(session, endpoints_version)
         elif kind == "goodbye":
-            # The agent is about to end its session on purpose, either to stop or to restart.
+            # The agent is about to stop or restart. `mark_leaving` records that the session ends on purpose.
             goodbye = message.goodbye
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
-                # `attended` promises that the spawner will contact this master during the restart, to confirm
+                # If `attended` is true, the spawner will contact this master during the restart, to confirm
                 # that the pods still run. If it then does not, the whole machine has gone down.
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
+            # Unlike "goodbye", this message is about the whole machine.
             self._record_machine_shutdown(node, message.leaving)
         elif kind == "node_report":
             session.queue_node_report(message.node_report)
@@ -174,8 +175,8 @@ class Inbox:
     def _renew_lease(self, session: AgentSession) -> None:
         """Renews the node's lease if the last heartbeat asks for that, and the session is synced.
 
-        Before that, the controllers may still consider the node down, and be waiting for its lease to expire.
-        If it were renewed, the node would keep running the pods that they then replace on other nodes.
+        Until it is synced, the controllers may still consider the node down, and be waiting for its lease to
+        expire. With a renewed lease, the node would keep running the pods that they then replace elsewhere.
         """
         # `asked_ns` is when the agent sent the request, by its own clock, or 0 if it asks for no renewal.
         if session.synced and session.heartbeat is not None and session.heartbeat.asked_ns:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds import ApiObject
     from orchestra.pb import admissionregistration, apiextensions, apiregistration, apps, batch, core, rbac
 
-    # Their `spec.selector` differs: that of a ReplicationController is a plain map of labels.
+    # `spec.selector` is a LabelSelector in a ReplicaSet, but a plain map in a ReplicationController.
     ReplicaSetLike: TypeAlias = apps.ReplicaSet | core.ReplicationController
     # The built-in kinds with `spec.replicas` and the subresource `scale`.
     ScalableObject: TypeAlias = ReplicaSetLike | apps.Deployment | apps.StatefulSet

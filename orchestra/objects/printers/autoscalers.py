@@ -1,6 +1,7 @@
 """Writes the output of `describe` for a HorizontalPodAutoscaler, in kubectl's format.
 
-`strategies/horizontal_pod_autoscaler.py` calls it. `level` is the depth to which a line is indented.
+`strategies/horizontal_pod_autoscaler.py` calls it. A `Description` collects the output, and the argument
+`level` of its methods is the depth to which a line is indented.
 """
 
 from typing import Any

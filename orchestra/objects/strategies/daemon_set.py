@@ -117,9 +117,10 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         _validate_selected_labels(errors, obj)
         errors.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
         errors.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
-        errors.with_kubernetes_path("spec.updateStrategy.type", "spec.updateStrategy").one_of(
-            "spec.updateStrategy.type", strategy.type, ("OnDelete", "RollingUpdate"), optional=False
-        )
+        type_path = "spec.updateStrategy.type"
+        type_errors = errors.with_kubernetes_path(type_path, "spec.updateStrategy")
+        # With `optional=False`, an empty type is an error too.
+        type_errors.one_of(type_path, strategy.type, ("OnDelete", "RollingUpdate"), optional=False)
         if strategy.type == "RollingUpdate":
             _validate_rolling_update(errors, obj)
 
@@ -130,6 +131,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
     def validate_status_update(self, errors: FieldErrors, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
         from orchestra.objects.validation.workload.replicated import validate_collision_count
 
+        # Orchestra's controller never sets collisionCount, but another client may. It must not decrease.
         validate_collision_count(errors, new.status, old.status)
         for field, value in new.status.ListFields():
             if isinstance(value, int):
@@ -244,4 +246,5 @@ def _validate_rolling_update(errors: FieldErrors, obj: apps.DaemonSet) -> None:
         )
 
 
+# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = DaemonSetStrategy()

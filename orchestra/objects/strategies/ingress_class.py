@@ -24,7 +24,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
     """The strategy for IngressClasses. spec.controller is immutable."""
 
     columns = ("NAME", "CONTROLLER", "PARAMETERS", "AGE")
-    # The descriptions of the fields, for `explain` and OpenAPI.
+    # The descriptions of the fields, for `explain` and OpenAPI. Ingress and NetworkPolicy share this table.
     docs = TRAFFIC_DOCS
 
     def set_defaults(self, obj: networking.IngressClass) -> None:
@@ -34,9 +34,8 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
     def validate(self, errors: FieldErrors, obj: networking.IngressClass) -> None:
         if len(obj.spec.controller) > _CONTROLLER_LENGTH_MAX:
             errors.too_long("spec.controller", _CONTROLLER_LENGTH_MAX)
-        # This reports an empty value as missing, and checks any other value with the function that is passed.
-        # Here, it must be a domain followed by a path, such as example.com/ingress.
-        errors.check_required("spec.controller", obj.spec.controller, domain_path_problem)
+        # The controller must be a domain followed by a path, such as example.com/ingress.
+        errors.check_required("spec.controller", obj.spec.controller, check=domain_path_problem)
         if not obj.spec.HasField("parameters"):
             return
         parameters = obj.spec.parameters

@@ -31,8 +31,8 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import meta, networking
 
-# Orchestra adds two size limits to Kubernetes' validation. For the first, each ingress or egress rule counts
-# as one, and so does each peer that is not an ipBlock. Each becomes packet filter rules in a node's kernel.
+# Orchestra adds two size limits to Kubernetes' validation. This one is for the total number of ingress rules,
+# egress rules, and peers other than ipBlocks, because they all become packet filter rules in a node's kernel.
 RULES_MAX: Final = 1000
 # The limit for the total number of ports, ipBlocks, `except` ranges, and labels and values in selectors.
 ENTRIES_MAX: Final = 10_000
@@ -177,4 +177,5 @@ def _validate_peer(errors: FieldErrors, peer: Any, path: str) -> None:
                     errors.invalid(item_path, text, "must be a strict subset of `cidr`")
 
 
+# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = NetworkPolicyStrategy()

@@ -44,6 +44,7 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
         applied_index=machine.applied_index,
         revision=machine.revision,
         compact_revision=machine.compact_revision,
+        # An alarm consists of the id of the store member that it is about, and its type.
         alarms=[pb.Alarm(member=raised.member, alarm=raised.alarm) for raised in machine.alarms.raised()],
     )
     # `each.lease` is the lease's id. `remaining_seconds` is the time that it had left when that was last
@@ -55,10 +56,10 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
     events = machine.history.copy()
     base_revision = events[0].kv.mod_revision - 1 if events else machine.revision
     # `keys()` returns a copy of the `KeyIndex`, and `drain` empties that copy while it yields its records.
-    keys = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
+    records = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
     # The base has each key's record as of `base_revision`. If the key has not changed since, that is its
     # current record. Otherwise it is the `prev_kv` of the key's first event. Newer records become None.
-    base = (kv if kv is not None and kv.mod_revision <= base_revision else None for kv in keys)
+    base = (kv if kv is not None and kv.mod_revision <= base_revision else None for kv in records)
     return _chunks(head, leases, base, _drained(events))
 
 
@@ -158,10 +159,10 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
             machine.compact_revision = head.compact_revision
             for alarm in head.alarms:
                 machine.alarms.activate(decode_alarm(alarm))
-        for record in chunk.leases:
-            lease = lease_ids[record.lease] = record.lease
-            machine.leases[lease] = Lease(lease, record.ttl_seconds, record.remaining_seconds)
-        machine.load(map(decode_record, chunk.base), map(decode_record, chunk.history))
+        for saved in chunk.leases:
+            lease_id = lease_ids[saved.lease] = saved.lease
+            machine.leases[lease_id] = Lease(lease_id, saved.ttl_seconds, saved.remaining_seconds)
+        machine.load(base=map(decode_record, chunk.base), history=map(decode_record, chunk.history))
     if not has_head:
         raise ValueError("the snapshot has no head")
     # A snapshot records only each key's lease, so each lease's set of keys is rebuilt from that.

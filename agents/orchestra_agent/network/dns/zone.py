@@ -5,8 +5,8 @@ copy of all Services and EndpointSlices, in which a Service's key is (namespace,
 of a DNS name's labels, and a *packed* IP address is its 4 or 16 bytes.
 
 The caller caches replies. So each answer comes with its *dependency*, which names the data that it was built
-from: a Service's key, a namespace, a packed IP address, or None if no Service affects it. When a Service
-changes, the caller drops the replies whose dependency `service_changed` returns.
+from: a Service's key, a namespace, a packed IP address, or None if no Service affects it. `service_changed`
+returns the dependencies that a change affects, and the caller drops the cached replies that have one of them.
 
 Source: Kubernetes DNS-Based Service Discovery (kubernetes/dns, docs/specification.md); RFC 2308.
 """
@@ -63,7 +63,7 @@ class Zone:
             ip_network(each, strict=False) for each in (*network.pod_cidrs, *network.service_cidrs)
         ]
         self._own_addresses = pack_addresses([own_address])
-        # The SOA's serial, refresh, retry, expire and minimum. Only the last matters: it is the negative TTL.
+        # The SOA's serial, refresh, retry, expire and minimum. Clients use only the last, as negative TTL.
         times = (1, 7200, 1800, 86400, TTL_S)
         self._soa = SOA(_NAME_SERVER + self._domain, (b"hostmaster", *self._domain), times)
 
@@ -104,6 +104,7 @@ class Zone:
             return None, None
         if found is SERVFAIL:
             return found, dependency
+        # A negative answer has an SOA record for the top of the zone (`apex`), so that clients can cache it.
         authority = () if found.records else [_record(apex, QTYPE.SOA, self._soa)]
         return DnsAnswer(
             found.code, found.records, authority, found.additional, authoritative=True

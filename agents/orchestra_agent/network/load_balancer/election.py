@@ -3,7 +3,8 @@
 This is a state machine without I/O, which `speaker.py` drives. As in VRRP without preemption (RFC 9568), the
 *holder* of an address broadcasts an *advertisement* at every interval, which the other agents remember as its
 *claim*. A *candidate* takes an address that has no claim. No majority and no list of members is needed, so
-each side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message.
+each side of a partition gets a holder. To *announce* an address is to send a gratuitous ARP or NDP message to
+the *neighbours*, which are all other machines on the link, including routers and clients.
 
 A holder is *deaf* if it can send but not receive. It cannot distinguish that from a quiet link, so it
 advertises its *silence*: the number of intervals since its interface last received any packet. When a
@@ -29,7 +30,7 @@ DEAD_MS: Final = 3 * INTERVAL_MS + 50
 # Each candidate waits for its own *skew*, a time up to this, so that most of them hear the fastest one before
 # they act.
 SKEW_MS: Final = 50
-# Other machines on the link may miss an announcement, so it is repeated after these times.
+# A neighbour may miss an announcement, so it is repeated this long after the first one.
 _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)
 # Announcements are also repeated at this interval. During a partition, another holder may have overwritten
 # the neighbours' ARP caches and then gone away.
@@ -39,8 +40,8 @@ _REFRESH_MS: Final = 10_000
 # advertises no lower value for this long.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
-# A holder counts as deaf once its silence is at least _DEAF_SILENCE intervals, and has grown _DEAF_MISSES
-# times although a frame was broadcast in between.
+# A holder counts as deaf once its silence is at least _DEAF_SILENCE intervals, and it has had _DEAF_MISSES
+# *misses*. In a miss, its silence grows from one advertisement to the next despite a frame in between.
 _DEAF_SILENCE = 3
 _DEAF_MISSES = 2
 # The limit on remembered claims, and separately on remembered silent holders.
@@ -89,7 +90,7 @@ class _SilentHolder:
     # higher at its next one, some agent has broadcast a frame in between, which should have ended its
     # silence.
     frame_count: int = 0
-    # How often its silence has grown although it should have received a frame.
+    # The number of its misses (see _DEAF_MISSES).
     misses: int = 0
 
 
@@ -130,8 +131,8 @@ class Election:
         self._silent_holders: dict[int, _SilentHolder] = {}
         # How many advertisements this agent has sent, or received from other machines.
         self._frame_count = 0
-        # When this agent will ping a silent holder. Any other frame on the link serves as well, and resets
-        # this to None.
+        # When this agent will ping a silent holder. A frame from another machine tests the holder just as
+        # well, and so does this agent's next advertisement. Either resets this to None.
         self._ping_at: int | None = None
         # Whether the next output raises the alarm.
         self._alarm = False
@@ -273,7 +274,8 @@ class Election:
     def _skew(self, prefix: bytes, bits: int) -> int:
         """Returns how many milliseconds this agent waits before it takes free addresses.
 
-        The delay depends on the addresses, so that Services spread over the nodes.
+        The delay is a hash of the agent's identity and the addresses, so that different agents tend to be the
+        fastest for different addresses.
         """
         digest = blake2b(self._identity.to_bytes(8) + prefix + bits.to_bytes(32), digest_size=4).digest()
         return int.from_bytes(digest) % SKEW_MS

@@ -1,7 +1,8 @@
 """A container's termination message: a file that the container can write, and that is read when it exits.
 
 `container_spec.py` creates the file for each run (each start of a container), and `runner.py` reads it. The
-file is in the `PodDirectory`, the folder in which the node keeps a pod's files.
+file is in the `PodDirectory`, the folder in which the node keeps a pod's files, and is named after the run's
+number.
 
 Normally the file is mounted at terminationMessagePath. But Orchestra can also run containers as plain
 processes, without a mount namespace, and then nothing can be mounted. The environment variable
@@ -50,7 +51,7 @@ def make_message_file(
         return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
-    # `source` and `volume` differ only for the mount of a subPath. Here the file counts as the whole volume.
+    # `volume` is the root of the volume that contains `source`. Here the file is the whole volume.
     return path, (VolumeMount(source=file, target=path, read_only=False, volume=file),)
 
 

@@ -1,8 +1,8 @@
 """Runs static pods: the pods whose manifest files are in a folder on the node.
 
 They run with or without a connection to the control plane. The node agent has one `StaticPodManager`, which
-watches the folder. A changed file gives a new pod with a new uid, which starts after the old pod has ended. A
-worker is the task that runs one pod, and the `PodRegistry` has all workers of the node, by their pod's uid.
+watches the folder. When a file changes, its pod is stopped, and then replaced by one with a new uid. A worker
+is the task that runs one pod, and the `PodRegistry` has all workers of the node, by their pod's uid.
 `registry.tell` sends a worker one of the messages in the module `events`, which are not Kubernetes Events.
 """
 
@@ -35,7 +35,7 @@ _BYTES_MAX: Final = 1 << 20
 _MANIFEST_SUFFIXES: Final = (".yaml", ".yml", ".json")
 
 
-def _uid(node: str, path: Path, data: bytes) -> str:
+def _static_pod_uid(node: str, path: Path, data: bytes) -> str:
     """Returns a static pod's uid, a hash of the node, the path and the content, which survives restarts."""
     digest = hashlib.md5(b"\0".join((node.encode(), str(path).encode(), data)), usedforsecurity=False)
     return digest.hexdigest()
@@ -87,8 +87,8 @@ class StaticPodManager:
 
     While a file is invalid, the pod from its last valid content keeps running.
 
-    stored: returns the agent's on-disk copy of the pod with a given uid, so that its file need not be parsed
-        again, for example after a reboot. It returns None if there is no copy, or the pod is still running.
+    stored: returns the agent's on-disk copy of the pod with a given uid, or None. The copy saves parsing the
+        file again if the pod has no worker, for example after a reboot.
     start: starts a pod.
     record: records a Kubernetes Event about the node.
     """
@@ -175,7 +175,7 @@ class StaticPodManager:
         to_parse: dict[Path, str] = {}
         for path in paths:
             try:
-                uid = self._uid(path)
+                uid = self._read_uid(path)
             except OSError as error:
                 self._report_error(path, f"{path}: {error.strerror}")
                 continue
@@ -192,7 +192,7 @@ class StaticPodManager:
             return
         for path, pod_or_error in read_pods(to_parse, self._node).items():
             with contextlib.suppress(OSError):
-                if self._uid(path) != to_parse[path]:
+                if self._read_uid(path) != to_parse[path]:
                     # The file has changed meanwhile. The watch triggers another sync.
                     continue
             if isinstance(pod_or_error, str):
@@ -201,10 +201,10 @@ class StaticPodManager:
                 self._wanted[path] = pod_or_error
                 self._errors.pop(path, None)
 
-    def _uid(self, path: Path) -> str:
+    def _read_uid(self, path: Path) -> str:
         """Returns the uid for a file's current content. Raises: OSError."""
         with path.open("rb") as file:
-            return _uid(self._node, path, file.read(_BYTES_MAX))
+            return _static_pod_uid(self._node, path, file.read(_BYTES_MAX))
 
     def _report_error(self, path: Path, why: str) -> None:
         """Logs an error and queues its Event, unless it is the file's last reported error."""
@@ -238,6 +238,7 @@ class StaticPodManager:
             # `state.deleted` is true once the worker has handled a PodDeleted message.
             if unwanted and not worker.state.deleted:
                 log.info("stopping a static pod: its file was removed or changed", pod=worker.title)
+                # The pod's terminationGracePeriodSeconds.
                 grace_period_ns = worker.state.plan.grace_ns
                 # Normally a deleted pod keeps running until the control plane confirms that no node routes
                 # new connections to it. The control plane sends no such confirmation when a static pod's file

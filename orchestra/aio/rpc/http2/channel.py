@@ -63,7 +63,9 @@ class Http2Channel:
         # The most recent connection, which may have been closed since.
         self._connection: ClientConnection | None = None
         self.target = target
+        # A call fails if one of its request messages is larger than this.
         self.request_bytes_max = request_bytes_max
+        # The settings for HTTP/2 pings, and the timeout for connecting (`connect_ms`).
         self._keepalive = keepalive
         self._tls = None if tls is None else _tls_context(tls)
         self._connecting: asyncio.Task[ClientConnection] | None = None
@@ -232,12 +234,12 @@ class Http2Channel:
         """Changes the keep-alive, also for an open connection."""
         self._keepalive = keepalive
         if self._connection is not None:
-            # The connection reads this attribute, and prefers it to the settings that its constructor got.
+            # `origin` holds per-connection state. Its `keepalive` overrides the connection's initial one.
             self._connection.origin.keepalive = keepalive
 
     @property
     def is_connected(self) -> bool:
-        """Whether a connection is open."""
+        """Whether a connection is open and accepts new calls."""
         return self._connection is not None and self._connection.accepts_calls
 
     async def close(self) -> None:

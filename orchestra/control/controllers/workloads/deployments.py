@@ -43,8 +43,8 @@ class DeploymentReconciler:
     """Reconciles Deployments."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` is the API's object store. Its random generator adds jitter to the retry delays.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
+        # The API's object store.
         self._objects = context.objects
         self._recorder = context.recorder("deployment-controller")
         self._clock = context.clock
@@ -96,15 +96,15 @@ class DeploymentReconciler:
         for change in plan.changes:
             await self._apply_change(key, change)
         for replica_set in plan.delete:
-            # Delete it only if it is unchanged since the plan found it without pods. `unless_gone` ignores
-            # the error if it has changed or no longer exists.
+            # The plan found it without pods, so delete it only if it still has the same resourceVersion.
+            # `unless_gone` ignores the error if it has changed or no longer exists.
             await unless_gone(self._writes.delete(key, replica_set, unchanged=True))
         for event in plan.events:
             self._recorder.record(deployment, event.type, event.reason, event.message)
         if plan.revision is not None:
-            # Kubernetes writes this annotation through deployments/status, so admission webhooks for plain
-            # `deployments` are not called. For the same effect, label this write as one to "status" in the
-            # context variable AUTHOR, from which admission reads the writer and the subresource.
+            # Kubernetes writes the revision annotation through deployments/status, so admission webhooks for
+            # plain `deployments` are not called. For the same effect, label this write as one to "status" in
+            # the context variable AUTHOR, from which admission reads the writer and the subresource.
             with writing_as(replace(AUTHOR.get(), subresource="status")):
                 await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:

@@ -38,9 +38,9 @@ def events_for_change(
 ) -> list[tuple[EventType, str, str]]:
     """Returns (type, reason, message) of the Events for a change of a certificate's status.
 
-    The `issuer` is CLUSTER for the cluster's own CA, the URL of an ACME directory, or "" for a Secret that
-    Orchestra did not create. `begins` and `expires` are the validity period, and are 0 while there is no
-    certificate. After a failure, `next` is the time of the next attempt.
+    A status's `issuer` is CLUSTER for the cluster's own CA, the URL of an ACME directory, or "" for a Secret
+    that Orchestra did not create. Its `begins` and `expires` are the validity period, and are 0 while there
+    is no certificate. After a failure, its `next` is the time of the next attempt.
     """
     events: list[tuple[EventType, str, str]] = []
     secret = f'the Secret "{after.secret}"'
@@ -82,16 +82,16 @@ class CertificateStatusReconciler:
         requesters: RequesterIndex,
         statuses: Mapping[SecretKey, CertificateStatus],
     ) -> None:
-        # `context.objects` is the object store. Its random number generator `rng` adds jitter to retries.
         self.queue: WorkQueue[RequesterRef] = WorkQueue(rng=context.rng)
         # The caches that must be synced before the workers start. This reconciler reads none itself.
         self.informers: tuple[Informer, ...] = ()
+        # The API's object store.
         self._objects = context.objects
         self._requesters = requesters
         self._statuses = statuses
         self._recorder = context.recorder("certificates")
         # The uid and the last reported statuses of each object. The annotation is not enough: the cached
-        # object may not show it yet, or the patch may have been refused.
+        # object may not show it yet, or the API may have refused the write of the annotation.
         self._reported: dict[RequesterRef, tuple[str, list[CertificateStatus]]] = {}
 
     def all_keys(self) -> list[RequesterRef]:

@@ -1,10 +1,10 @@
 """The main loop of the Gateway API controller.
 
-`edge/loader.py` calls `run` on the leader (the control plane server that runs the controllers). It watches
-the Gateway API's objects and the built-in objects to which they refer, and reports each change to the
-`Planner`. The planner computes a plan for each object (its routing rules and conditions, without I/O) and
-puts the rules into the route table, which is sent to the nodes' HTTP proxies. `status_writer.py` then writes
-the statuses. A route is an object of one of ROUTE_KINDS: an HTTPRoute or a GRPCRoute.
+`run` is called on the leader (the control plane server that runs the controllers), and watches the Gateway
+API's objects and the built-in objects to which they refer. It reports each change to the `Planner`. The
+planner computes a plan for each object (its routing rules and conditions, without I/O) and puts the rules
+into the route table, which is sent to the nodes' HTTP proxies. `status_writer.py` then writes the statuses.
+A route is an object of one of ROUTE_KINDS: an HTTPRoute or a GRPCRoute.
 
 Orchestra runs an HTTP proxy on the nodes. A "front" is a port at which clients reach these proxies. Its name
 is "nodes/PORT" for a port on the nodes' own addresses, and "NAMESPACE/GATEWAY/PORT" for a port of a Gateway's
@@ -101,14 +101,16 @@ class _PlannerLoop:
             namespace_labels=self._namespace_labels,
             certificate=self._certificate,
             has_pool=lambda: edge.front_services.has_pool,
+            # The planner calls a front Service a "proxy Service".
             is_proxy_service=is_front_service,
         )
         self._planner = Planner(edge.table, cluster, self._ports, enqueue_status=self._queue.add)
 
     async def run(self, caught_up: Callable[[], None]) -> None:
         edge = self._edge
-        shared = (self._namespaces, edge.secrets.informer, *edge.front_services.informers)
-        caches: tuple[Informer, ...] = (*self._caches.values(), *shared)
+        # `front_services.informers` are those of Services, EndpointSlices and ServiceCIDRs.
+        built_in_caches = (self._namespaces, edge.secrets.informer, *edge.front_services.informers)
+        caches: tuple[Informer, ...] = (*self._caches.values(), *built_in_caches)
         for cache in caches:
             await cache.synced.wait()
         # Share these informers with the route diagnostics in `insight/route_checks`.
@@ -146,7 +148,7 @@ class _PlannerLoop:
             service = self._services.get(metadata.namespace, service_name(metadata.name))
             if service is not None:
                 for port in service.spec.ports:
-                    self._ports.adopt(ref, port.port, port.targetPort.intVal)
+                    self._ports.adopt(gateway=ref, port=port.port, target=port.targetPort.intVal)
 
     def _subscribe(self) -> list[Callable[[], None]]:
         edge = self._edge
@@ -172,7 +174,8 @@ class _PlannerLoop:
                 self._planner.plan(ref, self._parsed(ref))
             except Exception as error:  # noqa: BLE001 - one malformed object must not stop the others' plans
                 log.error("an object cannot be planned, and is not served", error, object=str(ref))
-                self._planner.plan(ref, None)
+                # Remove its plan, as if the object had been deleted.
+                self._planner.plan(ref, resource=None)
             await asyncio.sleep(0)
         self._has_work.clear()
 
@@ -188,7 +191,7 @@ class _PlannerLoop:
         """Compiles a route's regular expressions in a thread, so that its plan finds them cached."""
         obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
         if obj is not None and has_patterns(obj):
-            # Calls with the same queue name run one at a time.
+            # Calls with the same queue name run one at a time. The Ingress controller uses this queue too.
             await compute_in_thread(partial(compile_ahead, obj), queue_name="ingress")
 
     def _parsed(self, ref: ResourceRef) -> ParsedResource | None:
@@ -223,7 +226,8 @@ class _PlannerLoop:
             self._planner.invalidate(ref)
             self._has_work.set()
         elif kind not in (REFERENCE_GRANT, TLS_POLICY):
-            # The plan is still valid, but the status may have been overwritten.
+            # The plan is still valid, but the status may have been overwritten. Orchestra writes no status
+            # for ReferenceGrants and BackendTLSPolicies.
             self._queue.add(ref)
 
     def _built_in_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:

@@ -56,7 +56,7 @@ class GrpcTransport:
         self._server = PeersServer(hello, guard)
         self._rng = rng or random.Random()
         self._identity: LinkIdentity | None = None
-        # The arguments of `start`: the callbacks for received messages, a lost link, and a restored link.
+        # The arguments of `start`.
         self._callbacks: tuple[ReceiveCallback, LinkCallback, LinkCallback] | None = None
         # The addresses of the other members, according to the membership in this member's log.
         self._peers: dict[int, tuple[str, ...]] = {}
@@ -89,14 +89,19 @@ class GrpcTransport:
     ) -> None:
         """Sets this member's cluster id, member id and own addresses. No link is opened before that.
 
-        `hints` has further addresses of peers, in case those in the membership are out of date.
+        `hints` has the peers' addresses from --initial-cluster, by member id. They are tried last, in case
+        those in the membership are out of date.
         """
         self._identity = LinkIdentity(cluster, member, tuple(addresses), secrets.token_hex(8))
         self._hints = hints or {}
         self._start_if_ready()
 
     def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
-        """Starts the links. The callbacks are for received messages, a lost link, and a restored link."""
+        """Starts the links. `receive` gets the incoming messages.
+
+        `lost` is called with a peer's id when a stream to or from it ends, and `restored` whenever the link
+        to it opens, including the first time.
+        """
         self._callbacks = receive, lost, restored
         self._start_if_ready()
 
@@ -118,7 +123,7 @@ class GrpcTransport:
 
         If the next call is late, the event loop is blocked. A thread then tells the peers that this member is
         busy but alive, which prevents needless elections (see `busy_notifier.py`). A leader tells all peers,
-        and a follower its leader. `leader` is 0 if there is none.
+        and a follower its leader. `term` is the current Raft term, and `leader` is 0 if there is none.
         """
         leads = self._identity is not None and leader == self._identity.member
         for peer, link in self._links.items():
@@ -127,7 +132,10 @@ class GrpcTransport:
             link.report_on_time(term if should_notify else 0)
 
     def tls_changed(self) -> None:
-        """Reopens each unencrypted link with TLS, if `tls` now returns TLS settings for its address."""
+        """Reopens each unencrypted link with TLS, if `tls` now returns TLS settings for its address.
+
+        It is called when the master's certificates change, for example when it receives its first one.
+        """
         for link in self._links.values():
             link.tls_changed()
 

@@ -22,9 +22,10 @@ from orchestra_agent.network.addressing.layout import gateway_of, mac_of, vni_of
 # requests with AGENT_ID, so one with KERNEL_ONLY_ID is answered only by the kernel.
 KERNEL_ONLY_ID = 0x4F50
 AGENT_ID = 0x4F51
-# By IP version: the ICMP types of an echo, ICMP's protocol number, the EtherType and the header size of IP.
+# These five tables are keyed by IP version. The first two have ICMP message types.
 ECHO_REQUEST: Final = {4: 8, 6: 128}
 ECHO_REPLY: Final = {4: 0, 6: 129}
+# The IP protocol number of ICMP or ICMPv6.
 ICMP: Final = {4: 1, 6: 58}
 ETHER_TYPES: Final = {4: 0x0800, 6: 0x86DD}
 IP_HEADER_BYTES: Final = {4: 20, 6: 40}
@@ -66,7 +67,8 @@ class PathProbe(NamedTuple):
 def encode(version: int, probe: PathProbe, size: int = 0) -> bytes:
     """Returns a probe's ICMP message, padded so that its IP packet has at least `size` bytes.
 
-    The ICMPv6 checksum depends on the addresses, so it is left to the kernel or to `encode_in_vxlan`.
+    Padded probes measure a path's MTU. The ICMPv6 checksum depends on the addresses, so it is left to the
+    kernel or to `encode_in_vxlan`.
     """
     icmp_type = ECHO_REPLY[version] if probe.kind is ProbeKind.AGENT_REPLY else ECHO_REQUEST[version]
     identifier = KERNEL_ONLY_ID if probe.kind in (ProbeKind.KERNEL_PING, ProbeKind.AGENT_REPLY) else AGENT_ID

@@ -6,8 +6,8 @@ plugins look up the related objects through `self._lookups`, a cache of the stor
 runs after a mutating webhook has patched the object.
 
 A write through the REST API is "strict", and gets exactly Kubernetes' behaviour. Writes by controllers and
-through Orchestra's own gRPC API are not, because they must still accept what the earlier release 0.4.0
-accepted. `request.refuse_if_strict` fails a strict write, and lets any other continue with a warning.
+through Orchestra's own gRPC API are not strict: those that succeeded in the earlier release 0.4.0 must still
+succeed. `request.refuse_if_strict` fails a strict write, and lets any other continue with a warning.
 """
 
 from collections.abc import Callable
@@ -37,12 +37,12 @@ class DefaultTolerations(Plugin["core.Pod"]):
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
         # Unlike Kubernetes, Orchestra evicts pods from an unreachable node without waiting for the default
-        # toleration's 300 seconds. It does wait if the pod's author wrote that same toleration. To tell the
-        # two cases apart, this call gives such an author's pod the annotation orchestra.dev/own-toleration.
+        # toleration's 300 seconds. It does wait if the pod's manifest has that same toleration. To tell the
+        # two cases apart, this call sets the annotation orchestra.dev/own-toleration in the second case.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
-        # The toleration may by now come from `mutate` instead of the author, so this sets no annotation.
+        # By now the toleration may come from `mutate` instead of the manifest, so this sets no annotation.
         default_tolerations.add_missing(request.obj, request.old)
 
 
@@ -81,7 +81,7 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
             )
         if wants_token(spec, account):
             mount_token = partial(token_volume.mount, spec, token_volume.PREFIX + self._suffix())
-            # This calls the function, in a thread if the pod is large.
+            # This calls `mount_token`, in a thread if the pod is large.
             await request.run_pure_step(mount_token)
         if account is not None and account.imagePullSecrets and not spec.imagePullSecrets:
             spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
@@ -98,7 +98,7 @@ def _keep_account(request: "Request[core.Pod]") -> None:
     if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
         spec.serviceAccountName = spec.serviceAccount = DEFAULT
     if token_volume.find_token_volume(spec) is None:
-        # Only an unmodified token volume is restored. If the old pod has none, the name is "".
+        # The name is "" unless the old pod has the token volume exactly as admission added it.
         volume_name = token_volume.removable_volume_name(old)
         if volume_name:
             token_volume.mount(spec, volume_name)
