@@ -1,6 +1,6 @@
 """Builds objects from the flags of `orchestra run` and `orchestra create`.
 
-Other commands also use its parsers for flag values.
+Other commands also use this module's parsers, such as `parse_key_values`.
 """
 
 import re

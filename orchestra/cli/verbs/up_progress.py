@@ -1,8 +1,7 @@
 """Prints the progress of `orchestra up`, and stops its local cluster at the end.
 
-`orchestra up` runs a whole cluster on this machine, as child processes. To save memory while idle, its own
-process calls exec to become a tiny program that only waits for a signal or for a child's exit. That program
-then calls exec to run `up_resume.py`, which continues the command. `up.py` and `up_resume.py` use this file.
+`orchestra up` runs a whole cluster on this machine, as child processes. `up.py` starts the cluster, and
+`up_resume.py` continues the command after a signal or a child's exit. Both use this file.
 """
 
 import os
@@ -70,7 +69,7 @@ async def run_and_report(
     if not cluster.data_dir.exists() and paths_with_orchestra_entries(os.environ):
         from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries
 
-        # The entries are identified by the addresses of the cluster's API servers.
+        # The entries are identified by the addresses of the cluster's API servers ("masters").
         remove_entries(KnownCluster(masters=list(cluster.servers.values())), progress.say)
     progress.say("stopped" if cluster.data_dir.exists() else "stopped: no process, port or file is left")
     return 1 if failed else 0

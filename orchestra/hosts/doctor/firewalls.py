@@ -34,9 +34,9 @@ class FirewallChain(NamedTuple):
     hook: str
     # The chain's name, in the form that nft or iptables takes.
     chain: str
-    # Whether the chain's table has a rule for pods.
+    # Whether the chain's table has a rule for pods. If so, the chain is assumed to let their packets through.
     has_pod_rule: bool
-    # Which of the ports 80 and 443 the table has a rule for.
+    # Which of the ports 80 and 443 the table has a rule for. The chain is assumed to block the others.
     web_ports: frozenset[int] = frozenset()
 
 
@@ -52,8 +52,8 @@ def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[F
             if hook and _NFT_DROPS.search(chain):
                 path = f"{name} {chain.split()[0]}"
                 # iptables-nft stores its chains in nftables, under these names.
-                is_translated = path == f"ip filter {hook[1].upper()}"
-                found.append(_firewall(table, "iptables" if is_translated else "nftables", hook[1], path))
+                is_iptables = path == f"ip filter {hook[1].upper()}"
+                found.append(_firewall(table, "iptables" if is_iptables else "nftables", hook[1], path))
     table = "\n".join(iptables)
     for chain in ("INPUT", "FORWARD"):
         if re.search(rf"(?m)^(:{chain} DROP|-A {chain} -j (DROP|REJECT))", table):

@@ -14,7 +14,7 @@ NODE: Final = "node"
 # The image label BUILT_BY has the value PUSH if `orchestra push` has assembled the image.
 BUILT_BY: Final = "orchestra.dev/built-by"
 PUSH: Final = "push"
-# The PATH of a container whose image sets none.
+# Not a label: the environment variable PATH of a container whose image sets none.
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # BUILT_FOR is an annotation of an OCI image index. It has the value NODES if the user named no platforms, so
 # that `orchestra push` built for the nodes that the cluster had at that time. A node of another platform that

@@ -23,8 +23,8 @@ from orchestra.images.registry.disk import RegistryDisk
 # The response header with a master's name. Two addresses may lead to one master, which must not be counted as
 # having two copies of a piece.
 MASTER_NAME_HEADER: Final = "Orchestra-Master"
-# The time limit of a copy, to which one second is added for each MiB.
-_COPY_SECONDS: Final = 20
+# The time limit of an upload to one master, to which one second is added for each MiB.
+_UPLOAD_SECONDS: Final = 20
 # The scope for a registry bearer token. It is empty, because requests between masters need no such token.
 _NO_SCOPE: Final = ""
 
@@ -40,7 +40,7 @@ class PeerTransfer:
         self, disk: RegistryDisk, name: str, addresses: Sequence[str], tls: Callable[[str], Tls | None]
     ) -> None:
         self._disk = disk
-        self._seen = {name}
+        self._seen_masters = {name}
         self._sessions = [RegistrySession(master_endpoint(each, tls(each))) for each in addresses]
         self._failures: list[str] = []
 
@@ -59,8 +59,8 @@ class PeerTransfer:
                 except RegistryError as error:
                     self._failures.append(str(error))
                     continue
-                if name not in self._seen:
-                    self._seen.add(name)
+                if name not in self._seen_masters:
+                    self._seen_masters.add(name)
                     yield session
         finally:
             # A stopping master cancels its transfers, even during this cleanup, which must still finish.
@@ -81,7 +81,7 @@ class PeerTransfer:
                 path = self._disk.path(digest)
                 try:
                     async with (
-                        asyncio.timeout(_COPY_SECONDS + (size >> 20)),
+                        asyncio.timeout(_UPLOAD_SECONDS + (size >> 20)),
                         session.request("PUT", url, _NO_SCOPE, body=path),
                     ):
                         copies -= 1

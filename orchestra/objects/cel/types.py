@@ -38,7 +38,8 @@ class CelType:
         self.name = name or kind
         self.params = params
         self._fields = fields
-        # The number of types that this one consists of, including itself: 3 for `map(string, int)`.
+        # The number of types that this one consists of, including itself: 3 for `map(string, int)`. The type
+        # checker rejects an expression for which it gets too large.
         self.size = 1
         # Whether it is or contains a type variable.
         self.is_generic = kind == "parameter"

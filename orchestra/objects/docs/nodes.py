@@ -1,8 +1,7 @@
 """Field documentation for the types (protobuf messages) that are nested in a Node.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself. The node agent is Orchestra's counterpart of the
-kubelet.
+name. The field name "" describes the message itself. "The agent" in a text is Orchestra's kubelet.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,8 @@
 """Field documentation for the nested types of PersistentVolumes and PersistentVolumeClaims.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type (a
-protobuf message) and then a field name. The field name "" describes the type itself.
+protobuf message) and then a field name. The field name "" describes the type itself. A "claim" is a
+PersistentVolumeClaim.
 """
 
 from collections.abc import Mapping

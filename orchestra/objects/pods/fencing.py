@@ -2,7 +2,8 @@
 
 Otherwise two pods with the same identity would run at once. The node agent is Orchestra's kubelet, and the
 master is the control plane server to which it is connected. A lease here is not a Lease object, but the
-agent's time-limited permission to run such pods. The master renews it by confirming the agent's heartbeats.
+agent's time-limited permission to run the pods that are marked "true" (see below). The master renews it by
+confirming the agent's heartbeats.
 
 The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has one of three values:
 
@@ -66,5 +67,5 @@ def default_grace_seconds(pod: core.Pod) -> int:
 
 
 def safe_after_ns(lease_ns: int) -> int:
-    """Returns how long after the loss of a node the pods that need a lease have certainly stopped."""
+    """Returns how long after an agent's disconnection its pods that need a lease have certainly stopped."""
     return lease_ns + lease_ns * _CLOCK_DRIFT_PERCENT // 100 + _KILL_MARGIN_NS

@@ -58,7 +58,7 @@ class SchemaFault(NamedTuple):
 
 
 class CombinatorFault(SchemaFault):
-    """A value fails `allOf`, `anyOf`, `oneOf` or `not`."""
+    """A value fails `allOf`, `anyOf`, `oneOf` or `not`. The REST API reports the path of these as `<nil>`."""
 
     __slots__ = ()
 

@@ -10,7 +10,7 @@ port "http" may be 80 in one destination pod and 8080 in another.
 
 In Orchestra, the ingress proxy and the DNS server run on every node and are not pods. Selectors match them as
 if they were pods in kube-system (SYSTEM) with the labels PROXY_LABELS and DNS_LABELS: the proxy only as a
-source, and the DNS server only as a destination. A `Role` says which of the three an endpoint is.
+source, and the DNS server only as a destination. The `Role` of a connection's endpoint is POD, PROXY or DNS.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -66,14 +66,15 @@ _ALL_PODS: Final = PeerSelection(EVERYTHING, EVERYTHING)
 class GroupDefinition:
     """Defines which addresses are the members of a group."""
 
+    # The pods whose addresses are members.
     scope: PeerSelection
     # The types of endpoint that can be members.
     roles: tuple[Role, ...]
     # Named ports, as (protocol, name). If there are any, the members are (address, protocol, port number)
     # triples: one for each of these ports that a selected endpoint has.
     names: frozenset[PortName] = frozenset()
-    # If this is not empty, only addresses within these sorted ranges are members. It is used only with
-    # `names`.
+    # If this is not empty, only addresses within these sorted ranges are members. It is set only for an
+    # egress rule that combines an ipBlock with named ports.
     spans: tuple[Span, ...] = ()
 
 

@@ -27,12 +27,12 @@ class RolloutProgress(NamedTuple):
 
 def keeps_pods_running(kind: Kind) -> bool:
     """Whether objects of this kind keep a number of pods running. Jobs do not, because their pods finish."""
-    # A scalable kind has the subresource `scale`.
+    # A scalable kind has the subresource `scale`. The kinds of CRDs are excluded, even if they have it.
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 
 def progress_of(obj: "ScalableObject | apps.DaemonSet") -> RolloutProgress:
-    """Returns the progress of a workload.
+    """Returns the progress of a Deployment, StatefulSet, DaemonSet, ReplicaSet or ReplicationController.
 
     A Deployment's `available` is capped at its updatedReplicas, because availableReplicas also counts the
     pods of old revisions.

@@ -8,9 +8,9 @@ reads, and assembles the parts. The methods that write are inherited from `PodWr
 - `_lister` reads pages of entries, and `_filter` builds the `Filter` that selects a list's objects.
 - `_custom` converts and encodes custom objects (those of CustomResourceDefinitions).
 
-The parameter `form` is the API version of a kind that a client has asked for, such as `example.com/v2`
-widgets. `form.stored` is that kind as the store knows it, independent of the version. A custom object that is
-stored in another version is converted when it is read.
+The parameter `form` is a kind in the API version that a client has asked for, such as Widget in
+`example.com/v2`. `form.stored` is the version-independent `Kind`. A custom object that is stored in another
+version is converted when it is read.
 """
 
 import random
@@ -37,8 +37,7 @@ from orchestra.store.objects.admission.reviewing import ReviewDispatcher, Review
 from orchestra.store.objects.admission.webhooks.dispatching import WebhookReviewer
 from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.defined_kinds import DefinedKinds
-from orchestra.store.objects.encoding import ObjectDecoder
-from orchestra.store.objects.encoding import encode_for_client as encoded_bytes
+from orchestra.store.objects.encoding import ObjectDecoder, encode_for_client
 from orchestra.store.objects.extension_client import ExtensionClient
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.lists.lister import (
@@ -63,6 +62,7 @@ class ObjectStore(PodWriter):
     Returned objects are shared, so copy an object before changing it. Their metadata.resourceVersion is the
     mod revision of their key. Objects passed as arguments are copied. Methods raise only `ApiError`.
 
+    store: the etcd-like key-value store that holds the objects.
     rng: the source of randomness, also for informers and controllers that use this store.
     guards: comparisons added to every write, so that a master's controllers cannot write after another master
         has taken over as the leader. If one fails, the write raises Unavailable.
@@ -70,8 +70,8 @@ class ObjectStore(PodWriter):
     plugins: additional admission plugins, which run after the built-in ones.
     kinds: the registry of served kinds.
     remote: the client for webhooks and aggregated servers.
-    reviewers: additional dynamic admission steps, which run after the admission policies and before the
-        webhooks.
+    reviewers: additional admission steps that are configured by objects in the cluster. They run after the
+        admission policies and before the webhooks.
     authorize: implements the CEL variable `authorizer` of admission policies and match conditions.
     author: returns the user who makes the current write. The default reads a context variable.
     encrypts: returns whether `store` encrypts the objects of a kind.
@@ -209,7 +209,7 @@ class ObjectStore(PodWriter):
         """Reads one object as protobuf bytes. See `list_encoded` for `form`. Raises: NotFound."""
         kv = await self._retrier.read(kind, namespace, name)
         if form is None or kind.is_built_in:
-            return encoded_bytes(kind, kv)
+            return encode_for_client(kind, kv)
         return (await self._custom.reader.encoded(form, [kv]))[0]
 
     async def list(
@@ -257,10 +257,10 @@ class ObjectStore(PodWriter):
         found = await self._lister.page(
             object_filter, limit, continue_, revision=revision, exact=exact, now=now
         )
-        is_stored = form is None or kind.is_built_in
+        return_as_stored = form is None or kind.is_built_in
         items = (
             LazilyEncoded(kind, found.kvs)
-            if is_stored
+            if return_as_stored
             else await self._custom.reader.encoded(form, found.kvs)
         )
         return EncodedPage(items, found.revision, found.continue_, found.remaining)
@@ -311,8 +311,8 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        # For a custom kind, `form` defaults to the CRD's storage version. `WriteOptions` only serves to carry
-        # the form, in its field `view`, to the helper that applies this default and back.
+        # For a custom kind, this looks up `form` in the current CRD, or the storage version if it is None.
+        # The helper takes and returns a `WriteOptions`, in which the form is called `view`.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

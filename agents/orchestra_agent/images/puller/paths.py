@@ -32,8 +32,8 @@ def resolve_links(
     """Resolves all symbolic links in a clean path below `root`. The resulting clean path need not exist.
 
     `root` ends with a slash. `directories` has paths that are known to be real directories, which saves
-    system calls. `count_work` is called for each link, and may raise to stop a layer that has too many.
-    Raises: LayerRejected, OSError.
+    system calls. `count_work` is called for each link that is followed, and may raise to reject a layer that
+    causes too much work. Raises: LayerRejected, OSError.
     """
     for _ in range(_LINKS_MAX):
         if path in directories:

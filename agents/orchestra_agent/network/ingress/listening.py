@@ -48,7 +48,7 @@ _TRY_AGAIN_S: Final = 0.9
 class ListeningPorts:
     """The proxy's listening ports. Call `choose`, apply the result to the proxy, and then call `confirm`.
 
-    `state_file` tells the next agent which ports belong to the running proxy, and not to another program.
+    After the agent restarts, `state_file` tells it which ports are in use by its own proxy.
     """
 
     def __init__(
@@ -89,18 +89,18 @@ class ListeningPorts:
         now = asyncio.get_running_loop().time()
         front_list = list(fronts)
         inputs = (front_list, address, _host_ports(pods, address))
-        is_local = ip_address(address).is_loopback
+        is_loopback = ip_address(address).is_loopback
         # In a development cluster, several nodes share one machine, each with its own loopback address. One
         # of them also listens on 127.0.0.1 and ::1. The others keep trying to, in case that node stops.
-        wants_retry = bool(before.unserved or before.moved or is_local)
+        wants_retry = bool(before.unserved or before.moved or is_loopback)
         is_due = wants_retry and now > self._last_chosen_at + _TRY_AGAIN_S
         if is_bound and not is_due and self._last_assignment == before and self._last_inputs == inputs:
             return before
-        known = {*before.listening, *before.unserved} if is_bound else set()
+        known_fronts = {*before.listening, *before.unserved} if is_bound else set()
         for front in front_list:
-            # This new front will bind 0.0.0.0, which fails if the port is in use at any address. An agent
-            # without a pod network serves Services at loopback addresses, and may use the port for one.
-            if not (is_local or front.target_port or front.name in known):
+            if not (is_loopback or front.target_port or front.name in known_fronts):
+                # This new front will bind 0.0.0.0, which fails if the port is in use at any address. An agent
+                # on this machine may be listening on it at 127.x.y.z, to serve a Service there.
                 await ask_agents_to_free_port(ProxyPort(self._ports.preferred_port(front), "TCP", address))
         assignment = await asyncio.to_thread(self._ports.choose, *inputs, before, is_bound=is_bound)
         self._last_assignment = assignment

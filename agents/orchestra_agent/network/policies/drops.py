@@ -96,7 +96,10 @@ class DropAggregator:
         pending[drop] += packets
 
     def due(self, uids: Collection[str], now: float) -> Iterator[tuple[str, Drop, int]]:
-        """Yields the reports that are due, as (uid, drop, packets), and forgets the pods not in `uids`."""
+        """Yields the reports that are due, as (uid, drop, packets), and forgets the pods not in `uids`.
+
+        `now` is in seconds on the monotonic clock.
+        """
         self._pods = {uid: each for uid, each in self._pods.items() if uid in uids}
         for uid, pod in list(self._pods.items()):
             pod.reported = {drop: at for drop, at in pod.reported.items() if now - at < _REPEAT_S}

@@ -126,7 +126,7 @@ def _port_variable_names(index: int, name: str) -> list[str]:
     return names
 
 
-def fixed_port(container: core.Container, port: core.ContainerPort) -> int:
+def hardcoded_port(container: core.Container, port: core.ContainerPort) -> int:
     """Returns the containerPort if the program listens on exactly that port, or 0 if the node may choose.
 
     A container with an image and no `command` runs the image's entrypoint, which is assumed to ignore PORT

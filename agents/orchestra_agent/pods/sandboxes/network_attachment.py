@@ -33,7 +33,7 @@ from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.ports import (
     Ports,
-    free_fixed_ports,
+    free_required_ports,
     mark_ports_terminating,
     reclaim_ports,
     release_ports,
@@ -161,7 +161,7 @@ class NetworkAttachment:
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
                 # Without a pod network, node agents proxy Services at 127.x.y.z. A container cannot bind
                 # 0.0.0.0 on a port that such a proxy uses, so make the proxies close the ports that it needs.
-                await free_fixed_ports(containers, context.node.address)
+                await free_required_ports(containers, context.node.address)
                 self.ports = self._reserved_ports = await reserve_ports(
                     containers, context.ports, context.node.address, previous_status
                 )
@@ -170,7 +170,7 @@ class NetworkAttachment:
                 # hostPorts are put into one Container message, which is never run.
                 published = core.Container(ports=published_ports(self._pod))
                 if netns.pod_network.is_rootless:
-                    await free_fixed_ports([published], context.node.address)
+                    await free_required_ports([published], context.node.address)
                 self._reserved_ports = await reserve_ports([published], context.ports, context.node.address)
                 self._state.addresses = self._pod_network.pool.allocate(self._uid, layout)
                 self.ports = listening_ports(self._pod, self.addresses[0])

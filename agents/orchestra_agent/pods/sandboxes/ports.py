@@ -1,14 +1,14 @@
 """Reserves a port of the node for each port that a pod's containers declare.
 
-A port with a hostPort gets exactly that port. For a pod with an IP address of its own, the caller
-(`network_attachment.py`) passes only such ports. But unlike Kubernetes, Orchestra also runs on nodes that
-give pods no IP addresses, where all pods share the node's network. There the node agent chooses a free port
-for every other declared port, and tells the program through its PORT variable. Several nodes, each with its
-own agent, may share one machine and its ports.
+If the manifest sets a hostPort, exactly that port is reserved. For a pod with an IP address of its own, the
+caller (`network_attachment.py`) passes only such ports. But unlike Kubernetes, Orchestra also runs on nodes
+that give pods no IP addresses, where all pods use the node's network namespace. There the node agent chooses
+a free port for every other declared port, and tells the program through its PORT variable. Several nodes,
+each with its own agent, may share one machine and its ports.
 
 Some programs are assumed to listen on their containerPort, whatever port the agent chooses: an image's own
 entrypoint (the container has no `command`), and a program whose `env` sets PORT to the containerPort.
-`fixed_port` returns the containerPort for these, and 0 for all others.
+`hardcoded_port` returns the containerPort for these, and 0 for all others.
 
 A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, `host` is the
 manifest's hostIP, and `fixed` says whether the manifest sets a hostPort.
@@ -25,14 +25,14 @@ from orchestra_agent.network.pod_network.host_ports import (
     PortReservations,
 )
 from orchestra_agent.network.services.endpoints import ProxyPort
-from orchestra_agent.pod_model.spec.environment import HostPort, fixed_port
+from orchestra_agent.pod_model.spec.environment import HostPort, hardcoded_port
 
 # The ports of each container, by the container's name.
 Ports = Mapping[str, Sequence[HostPort]]
 
 
-async def free_fixed_ports(containers: Iterable[core.Container], address: str) -> None:
-    """Makes the Service proxies on this machine stop listening on the ports that these containers require.
+async def free_required_ports(containers: Iterable[core.Container], address: str) -> None:
+    """Makes the Service proxies on this machine close these containers' hostPorts and hardcoded ports.
 
     If a node's pods have no IP addresses of their own, its agent runs a userspace proxy that listens for each
     Service on a loopback address. While the proxy listens on a port, no container can bind the same port at
@@ -40,7 +40,7 @@ async def free_fixed_ports(containers: Iterable[core.Container], address: str) -
     """
     for container in containers:
         for port in container.ports:
-            if number := port.hostPort or fixed_port(container, port):
+            if number := port.hostPort or hardcoded_port(container, port):
                 await ask_agents_to_free_port(
                     ProxyPort(number, port.protocol or "TCP", port.hostIP or address)
                 )
@@ -94,7 +94,7 @@ def _reserve(
                 protocol = port.protocol or "TCP"
                 if port.hostPort:
                     reservations.add_host_port(port.hostIP, port.hostPort, protocol)
-                wanted = fixed_port(container, port) or previous.get(
+                wanted = hardcoded_port(container, port) or previous.get(
                     (container.name, port.containerPort, protocol), 0
                 )
                 # `reserve` tries `wanted` first. If that is 0 or taken, it chooses another free port.

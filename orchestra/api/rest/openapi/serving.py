@@ -5,8 +5,9 @@ an API version, such as `apis/apps/v1`. A document is built at its first request
 its kinds change. The APIs of APIServices (aggregated APIs) are merged into the v2 document, and their v3
 documents are proxied.
 
-A `RestRoute` is a resource or subresource in one API version, such as `pods/log` in `v1`. `Routes` looks them
-up. A `Resource` is a kind in one API version, and `resource.stored` is its version-independent `Kind`.
+A `RestRoute` is a resource or subresource in one API version, such as `pods/log` in `v1`. `Routes` is the
+server's routing table. A `Resource` is a kind in one API version, and `resource.stored` is its
+version-independent `Kind`.
 
 Building a document takes long, so two types let the event loop run in between. `Members` iterates over the
 (name, JSON) entries of a document's `paths` or `definitions`, mixed with None values that mean "you may pause
@@ -49,11 +50,12 @@ V2_PROTOBUF: Final = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf
 _V2_PROTOBUF_LEGACY: Final = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
 # The value of `wbits` that makes zlib use the gzip format.
 _GZIP: Final = 16 + zlib.MAX_WBITS
-# The encoders yield a document in pieces, such as one path or one definition. Other tasks may run after this
-# many pieces, which take a few milliseconds. A piece that is longer than _SLICE_BYTES counts as several.
+# A document is produced in pieces, such as one path or one definition. Other tasks may run after this many
+# pieces, which take a few milliseconds. A piece that is longer than _SLICE_BYTES counts as several.
 _PIECES_PER_STEP: Final = 8
-# The most compressed bytes to decompress at once, and the most plain bytes to compress at once.
+# The most compressed bytes to decompress at once.
 _CHUNK_BYTES: Final = 8 << 10
+# The most plain bytes to compress at once.
 _SLICE_BYTES: Final = 64 << 10
 # The limit for all cached documents together, in their compressed size.
 DOCUMENTS_BYTES_MAX: Final = 32 << 20
@@ -279,16 +281,16 @@ def _fingerprint(routes: Sequence[RestRoute]) -> str:
     """Returns a hash of everything that the document of custom kinds depends on, or "" for built-in kinds."""
     inputs = []
     for route in routes:
-        version = route.resource
-        if isinstance(version, CustomVersion):
-            selectable = [each.jsonPath for each in version.spec.selectableFields]
+        resource = route.resource
+        if isinstance(resource, CustomVersion):
+            selectable = [each.jsonPath for each in resource.spec.selectableFields]
             inputs.append(
                 (
                     route.name,
                     route.namespaced,
-                    version.kind,
-                    version.list_kind,
-                    version.schema_hash,
+                    resource.kind,
+                    resource.list_kind,
+                    resource.schema_hash,
                     selectable,
                 )
             )

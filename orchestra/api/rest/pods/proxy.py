@@ -141,19 +141,19 @@ class ProxyHandlers:
         self, call: RestCall, scheme: str, stream_request: streams.StreamRequest, address: str
     ) -> HttpResponse | None:
         """Proxies a request to the port in `stream_request`. `address` is the IP of that pod or node."""
-        target = call.target
+        url = call.target
         request = call.request
         # `path_suffix` is the part of the path after "/proxy", which is requested from the pod or node.
-        prefix = quote(unquote(target.path.removesuffix(target.path_suffix)), safe="/:")
-        if not target.path_suffix and target.verb == "get" and not request.header("upgrade"):
+        prefix = quote(unquote(url.path.removesuffix(url.path_suffix)), safe="/:")
+        if not url.path_suffix and url.verb == "get" and not request.header("upgrade"):
             # Redirect to the path with a trailing slash, which the page's relative links need.
-            query = f"?{target.query.raw}" if target.query.raw else ""
+            query = f"?{url.query.raw}" if url.query.raw else ""
             return HttpResponse(301, (("location", f"{prefix}/{query}"),))
         # Only the leader among the masters is connected to the agents, so other masters relay the stream to
-        # it. This field tells the leader to check the user's permission for the `proxy` subresource, instead
-        # of the permission for port forwarding.
+        # it. `ProxyRight` tells the leader to check the user's permission for the `proxy` subresource,
+        # instead of the permission for port forwarding.
         stream_request.port.proxy.CopyFrom(
-            streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
+            streams.ProxyRight(verb=url.verb, resource=url.plural, name=url.name)
         )
         reverse_proxy = await import_in_thread("orchestra.api.rest.pods.reverse_proxy")
         await reverse_proxy.proxy_request(call, self._pod_streams, stream_request, scheme, prefix, address)

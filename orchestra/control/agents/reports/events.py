@@ -32,8 +32,8 @@ def record_events(
     """Records an agent's events about its own pods, its own node or any Service; others are ignored.
 
     `is_own_pod` takes a pod's namespace and name. `owner_of_address` looks up which pod or node has an IP
-    address. An event about packets that a NetworkPolicy has dropped names the other side by its address, and
-    `with_peer_name` adds the owner's name to that message.
+    address. An event about packets that a NetworkPolicy has dropped mentions only the remote IP address, so
+    `with_peer_name` adds the name of that pod or node to the message.
     """
     for event in report.events[:EVENTS_MAX]:
         involved = event.involvedObject

@@ -64,14 +64,14 @@ def _overlaps(files: Iterable[_File]) -> Iterator[tuple[_File, _File]]:
             files_by_path[f"{file.path}/"].append((number, file))
     # In sorted order, a folder is directly followed by everything in it. So this stack holds the current
     # path and all of its ancestors that are paths of files too.
-    folders: list[str] = []
+    ancestors: list[str] = []
     for path in sorted(files_by_path):
-        while folders and not path.startswith(folders[-1]):
-            folders.pop()
-        folders.append(path)
+        while ancestors and not path.startswith(ancestors[-1]):
+            ancestors.pop()
+        ancestors.append(path)
         for entry in files_by_path[path]:
-            for folder in folders:
-                for ancestor_entry in files_by_path[folder]:
+            for ancestor in ancestors:
+                for ancestor_entry in files_by_path[ancestor]:
                     # Two files with the same path would otherwise be reported in both orders.
-                    if folder != path or ancestor_entry < entry:
+                    if ancestor != path or ancestor_entry < entry:
                         yield max(entry, ancestor_entry)[1], min(entry, ancestor_entry)[1]

@@ -40,7 +40,7 @@ _MASTERS_PREFIX: Final = "orchestra.dev/"
 
 
 def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attributes) -> bool:
-    """Whether the named object is bound to a node, or one of the node's pods uses it.
+    """Whether the named object's spec.nodeName is `node`, or a pod on that node uses the object.
 
     `attributes` are those of the request to authorize, and name the object. `cache` returns the informer of a
     kind.
@@ -231,11 +231,11 @@ def _claim_refusal(node: str, request: "Request[storage.PersistentVolumeClaim]")
     return f'node "{node}" is not allowed to update fields other than status.capacity and status.conditions'
 
 
-def _signing_request_refusal(node: str, request: "certificates.CertificateSigningRequest") -> str:
-    if request.spec.signerName not in _KUBELET_SIGNERS:
+def _signing_request_refusal(node: str, csr: "certificates.CertificateSigningRequest") -> str:
+    if csr.spec.signerName not in _KUBELET_SIGNERS:
         return ""
     try:
-        common_names = parse_certificate_request(request.spec.request).names
+        common_names = parse_certificate_request(csr.spec.request).names
     except ValueError as problem:
         return f"unable to parse csr: it {problem}"
     # NODE_PREFIX is "system:node:".

@@ -4,8 +4,8 @@ Each allocated address is recorded as an IPAddress object. The allocator writes 
 "reservations", which create and delete these objects in the transaction that writes the Service.
 
 Addresses come from the ServiceCIDRs. In Orchestra, the one named `kubernetes` (the constant KUBERNETES) also
-has annotations with the cluster's other ranges, such as the pod CIDRs. A Service "holds" an address that is
-allocated to it already, and so needs no new reservation.
+has annotations with the cluster's other ranges, such as the pod CIDRs; `ranges_of` reads them. A Service
+"holds" an address that is allocated to it already, and so needs no new reservation.
 
 A `GuardedStore` is the etcd-like key-value store, with a deadline on each call. A kind's `prefix` begins the
 keys of all its objects there.
@@ -112,7 +112,7 @@ class ClusterIpAllocator:
             return NO_RESERVATIONS
         # `addresses_of` returns a Service's cluster IPs. A headless Service has none.
         held = rules.addresses_of(old)
-        taken = []
+        acquired = []
         cidrs = {} if new.spec.type == "ExternalName" else await service_cidrs(self._store, self._decoder)
         if KUBERNETES in cidrs:
             ranges = ranges_of(cidrs[KUBERNETES])
@@ -133,10 +133,10 @@ class ClusterIpAllocator:
                     errors.invalid("spec.clusterIPs", list(rules.addresses_of(new)), why)
             if errors.violations:
                 raise invalid(SERVICE.kind, new.metadata.name, errors.violations)
-            taken = await self._assign_addresses(new, held, ranges, networks)
+            acquired = await self._assign_addresses(new, held, ranges, networks)
         kept = rules.addresses_of(new)
         released = await self.release(new, (each for each in held if each not in kept))
-        return ReservationSet(acquired=taken, released=released)
+        return ReservationSet(acquired=acquired, released=released)
 
     async def repair(self, service: core.Service) -> ReservationSet:
         """Like `plan`, for a stored Service that lacks its addresses or their IPAddress objects.
@@ -192,21 +192,21 @@ class ClusterIpAllocator:
         if spec.clusterIP == HEADLESS:
             spec.clusterIPs[:] = [HEADLESS]
             return reservations
-        named = {family_of(address): address for address in rules.addresses_of(service)}
+        requested = {family_of(address): address for address in rules.addresses_of(service)}
         del spec.clusterIPs[:]
         for index, family in enumerate(spec.ipFamilies):
             fitting = [each for each in networks if f"IPv{each.version}" == family]
             # `api_address` is the cluster IP of the Service `kubernetes`.
-            address = named.get(family) or await self._pick_free_address(
+            address = requested.get(family) or await self._pick_free_address(
                 service, fitting, str(ranges.api_address)
             )
             spec.clusterIPs.append(address)
             if address not in held:
                 record = encode_for_storage(self._prepare_create(rules.build_ip_address(service, address)))
-                # If another write takes the address first, a user who has named it gets this error. For a
-                # randomly chosen address `conflict_error` is None, and the write is retried with a new one.
+                # If another write takes a requested address first, the user gets this error. For a randomly
+                # chosen address `conflict_error` is None, and the write is retried with a new one.
                 conflict_error = (
-                    partial(self._already_allocated_error, service, index) if family in named else None
+                    partial(self._already_allocated_error, service, index) if family in requested else None
                 )
                 reservations.append(Reservation(_key(address), record, conflict_error))
         spec.clusterIP = spec.clusterIPs[0]

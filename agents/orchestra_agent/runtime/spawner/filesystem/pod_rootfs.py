@@ -34,7 +34,7 @@ class PodRootfs(Serializable):
     STATE_NAME = "Shared"
 
     def __init__(self, name: str, path: str) -> None:
-        # The last component of `path`.
+        # The last component of `path`: a number that the spawner assigns, not the pod's name.
         self.name = name
         self.path = path
         # The paths of the files in names/, as a container sees them.
@@ -77,7 +77,8 @@ class PodRootfs(Serializable):
     def files_of_images(self) -> dict[str, str]:
         """Returns the mounts for a container with an image, as {path in the container: path on the node}.
 
-        A pod in the node's network gets copies of the node's host name and /etc/hosts. Raises: OSError.
+        A pod without its own network namespace gets copies of the node's host name and /etc/hosts.
+        Raises: OSError.
         """
         sources = {path: f"{self.path}/names{path}" for path in self.files}
         if self.own_network:

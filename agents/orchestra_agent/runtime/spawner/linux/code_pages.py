@@ -28,15 +28,15 @@ def _clean_mappings() -> list[tuple[int, int]]:
                 begin, _, end = word.partition(b"-")
                 start = int(begin, 16)
                 # The inode of an anonymous mapping is 0.
-                is_file = fields[0][:2] == b"r-" and fields[3] != b"0"
-                length = int(end, 16) - start if is_file else 0
+                is_read_only_file = fields[0][:2] == b"r-" and fields[3] != b"0"
+                length = int(end, 16) - start if is_read_only_file else 0
             elif word == b"Anonymous:" and length and rest.split()[0] == b"0":
                 mappings.append((start, length))
     return mappings
 
 
 def release_code_pages() -> None:
-    """Unmaps all clean pages of files until they are used again. Takes about a millisecond."""
+    """Unmaps the pages of unchanged read-only file mappings until their next use. Takes about 1 ms."""
     for start, length in _clean_mappings():
         syscalls.advise(start, length, _MADV_DONTNEED)
 
@@ -56,5 +56,5 @@ def take_page_faults() -> None:
         start, end = (int(each, 16) for each in line.partition(b" ")[0].split(b"-"))
         # Only runs of resident pages are copied: pages that were never used must not begin to take memory.
         # `resident_pages` returns the result of mincore(2): a byte for each page, 0 unless it is in memory.
-        for used in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, end - start)):
-            syscalls.advise(start + used.start() * page, len(used[0]) * page, _MADV_POPULATE_WRITE)
+        for run in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, end - start)):
+            syscalls.advise(start + run.start() * page, len(run[0]) * page, _MADV_POPULATE_WRITE)

@@ -11,7 +11,7 @@ from orchestra_agent.pod_model.spec.environment import (
     command_of,
     environment_of,
     expand,
-    fixed_port,
+    hardcoded_port,
     port_mismatch,
     variable_name,
 )
@@ -154,13 +154,13 @@ def test_names_fit_what_linux_and_shells_take() -> None:
         ({"PORT": "5001", "PORT_ADMIN": "$(PORT_WEB)"}, [0, 0]),
     ],
 )
-def test_fixed_port_of_a_manifest_variable(variables: dict[str, str], told: list[int]) -> None:
+def test_hardcoded_port_of_a_variable(variables: dict[str, str], told: list[int]) -> None:
     container = pod().spec.containers[0]
     for name, value in variables.items():
         container.env.add(name=name, value=value)
     container.ports.add(name="web", containerPort=5000)
     container.ports.add(name="admin", containerPort=5001)
-    assert [fixed_port(container, port) for port in container.ports] == told
+    assert [hardcoded_port(container, port) for port in container.ports] == told
 
 
 def test_port_mismatch_names_the_variable() -> None:
