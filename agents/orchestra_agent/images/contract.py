@@ -3,7 +3,7 @@
 The agent is the node's daemon, like the kubelet. This module has only types and functions without I/O. The
 node's image store in `store.py` implements `Images`.
 
-Unlike Kubernetes, the masters (the control plane) run a built-in registry, to which users upload images with
+Orchestra's masters (the control plane) run a built-in registry, to which users upload images with
 `orchestra push`. The names of these images have no registry host. A *pushed folder* is such an image without
 a base image: it contains only /app, and its containers get all other files from the node's root file system.
 """
@@ -109,7 +109,7 @@ class ListedImage:
     size_bytes: int
     # When the image was last pulled, or a caller began or ceased to use it, in Unix nanoseconds.
     used_ns: int
-    # Whether the image is in use, and so cannot be removed. See `Images`.
+    # Whether a caller of `Images` is using the image, so that it cannot be removed.
     is_held: bool
 
 
@@ -131,7 +131,7 @@ class Images(Protocol):
         """Returns an image and holds it, after pulling it if the imagePullPolicy `policy` requires that.
 
         The holder's former image is released. `secrets` has the contents of the pod's pull secrets
-        (.dockerconfigjson or .dockercfg). An image that is present costs no I/O. A pull is aborted when all
+        (.dockerconfigjson or .dockercfg). A call that needs no pull does no I/O. A pull is aborted when all
         the callers that wait for it are cancelled. Raises: ImageFailure.
         """
         ...

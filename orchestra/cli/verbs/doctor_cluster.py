@@ -58,9 +58,10 @@ class ClusterChecks:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._members: Sequence[api.ClusterMember] = ()
-        # False if the user has named no cluster, and no master answers on this machine.
+        # False if the user has configured no server, and no master answers at the default local address.
         self.exists = True
-        # Whether Orchestra's own ingress controller serves any Ingress.
+        # Whether Orchestra's own ingress controller serves any Ingress. If so, the caller also checks that
+        # this machine can run the proxy.
         self.has_routes = False
         self.findings: list[Finding] = []
         # A text for each part that could not be examined, with the reason.
@@ -135,7 +136,7 @@ class ClusterChecks:
         client = self._session.client
         # `try_masters` makes the nodes test their connections to all masters first.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
-            # Reports the master's background tasks that have failed.
+            # Reports the master's background tasks (its "parts" or "actors") that have failed.
             self.findings += cluster.actor_findings(status)
             # Reports the masters that some nodes cannot reach. `detours` lists these masters for each node.
             self.findings += masters.detour_findings(status.detours, self._members)
@@ -151,6 +152,7 @@ class ClusterChecks:
             self.findings += problems
         if volumes := await self._fetch_or_skip("the volumes", client.list(PERSISTENT_VOLUME)):
             self.findings += volume_findings(volumes.items)
+        # `check_extensions` makes a master test the admission webhooks and the APIServices.
         if extensions := await self._fetch_or_skip("webhooks and APIServices", client.check_extensions()):
             self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
         # Masters of Orchestra 0.4.0 serve neither Ingresses nor NetworkPolicies.
@@ -169,9 +171,9 @@ class ClusterChecks:
         if (await client.list(NETWORK_POLICY, limit=1)).items:
             # Reports the Ready nodes that cannot enforce NetworkPolicies.
             self.findings += edge.policy_findings(nodes)
-        # The names of the IngressClasses that Orchestra's own ingress controller serves.
-        classes = served_names([*(await client.list(INGRESS_CLASS)).items])
-        ingresses = [each for each in (await client.list(INGRESS)).items if class_of(each) in classes]
+        # Select the Ingresses that Orchestra's own ingress controller serves.
+        own_classes = served_names([*(await client.list(INGRESS_CLASS)).items])
+        ingresses = [each for each in (await client.list(INGRESS)).items if class_of(each) in own_classes]
         self.has_routes = bool(ingresses)
         events = await client.list(EVENT, fields="involvedObject.kind=Node")
         self.findings += edge.proxy_findings(nodes, events.items)

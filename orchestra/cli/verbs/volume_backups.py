@@ -34,7 +34,7 @@ from orchestra.store.replication.backups.backup import check_backup
 
 
 async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -> int:
-    """Restores the volumes of these claims, or without claims all volumes whose data is lost.
+    """Restores the volumes of these claims. If no claim is named, restores all volumes whose data is lost.
 
     One failure does not stop the others. Returns the exit code.
     """
@@ -59,10 +59,10 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
             except OrchestraError as error:
                 report_failure(saved, error)
         nodes = (await session.client.list(NODE)).items
-        pods = (await session.client.list(POD, namespace="")).items
+        all_pods = (await session.client.list(POD, namespace="")).items
         # A volume is restored on its old node (`volumes.node_of`) if that still exists. For a deleted node,
         # `new_nodes` picks another one that can run the volumes' pods, or "" if there is none.
-        new_node_by_old = new_nodes(list(wanted.values()), nodes, pods)
+        new_node_by_old = new_nodes(list(wanted.values()), nodes, all_pods)
         for saved, volume in wanted.items():
             try:
                 # `options.to` is the node that the user has named with --to, if any.
@@ -77,7 +77,8 @@ async def restore_volumes(session: Session, file: Path, claims: Sequence[str]) -
 def _volumes_in_backup(session: Session, annex: Annex, claims: Sequence[str]) -> dict[SavedVolume, str]:
     """Returns the backup's volumes of these claims, or all of its volumes if no claim is named.
 
-    Each volume maps to the reason why its data could not be saved, or to "" if the backup has the data.
+    The names in `claims` refer to the command's namespace. Each volume maps to the reason why its data could
+    not be saved, or to "" if the backup has the data.
     """
     found = {}
     for item in annex.items(VOLUMES_PREFIX):
@@ -128,7 +129,7 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
     name = f"from-backup-{secrets.token_hex(4)}"
 
     def add_snapshot(copies: Copies) -> None:
-        # The folder is relative to the one that the volume has on the node.
+        # This path is relative to the volume's own folder on the node.
         folder = f"{record.SNAPSHOTS_FOLDER}/{name}"
         copies.snapshots.append(Copy(name=name, node=node, folder=folder, time=int(time.time())))
 

@@ -4,8 +4,9 @@ Orchestra's own provisioner keeps each volume's data on one node. A "task" is a 
 snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim").
 
 A volume's "record" (the class `Copies`) is JSON in an annotation of the PersistentVolume. It lists the copies
-of the volume's data, such as snapshots, and the task in progress, if any. A command requests a task by adding
-it to the record. A controller then does the work, so the task continues even if the command is interrupted.
+of the volume's data, such as snapshots. It also has the `task` in progress, and in `ended` the outcome of the
+last task. A command requests a task by adding it to the record. A controller then does the work, so the task
+continues even if the command is interrupted.
 
 A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
@@ -89,8 +90,8 @@ class ClaimedVolume:
     async def request_task(self, verb: str, node: str = "", name: str = "") -> tuple[str, Task]:
         """Requests a task, unless the same one is in progress. Returns the volume's name and the task.
 
-        `verb` is the type of the task, such as "move". `node` is the node that gets the resulting data, or ""
-        for the volume's current node. `name` is the name of the snapshot, if the task concerns one.
+        `verb` is the type of the task, such as "move". `node` is the destination of the data, or "" for the
+        volume's current node. `name` is the name of the snapshot, if the task concerns one.
         """
         # --force lets the task delete pods that have no controller, and restore a snapshot whose files no
         # longer match the checksum from when it was taken. Not every command has that flag.
@@ -113,7 +114,8 @@ class ClaimedVolume:
     async def follow(self, volume: str, task: Task, *, quietly: bool = False) -> record.TaskOutcome:
         """Prints a task's stages until it ends, and returns the result.
 
-        `volume` is the name of the PersistentVolume. `quietly` prints only problems.
+        `volume` is the name of the PersistentVolume. With `quietly`, it prints a line only when a problem
+        holds the task up.
         """
         session = self.session
         printed_lines = set()

@@ -6,7 +6,8 @@ fact. The script needs neither Python nor root, changes nothing, and omits the f
 
 The fact `elf` is the start of the ELF header of /bin/sh, which shows the architecture of the user space. The
 fact `written` is the modification time of /etc/passwd. That time is in the past, so if the fact `clock` is
-earlier than it, the machine's clock is wrong.
+earlier than it, the machine's clock is wrong. The facts `address` are the candidates for the machine's main
+IP address, the best first. The facts `own` serve to recognize any of its other addresses.
 
 The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The others are the
 folders whose file systems are to be measured.

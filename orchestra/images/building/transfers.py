@@ -83,9 +83,9 @@ async def find(
 ) -> ImageTree:
     """Looks an image up in a registry, for the given platforms or, if there are none, for all.
 
-    `version` is a tag or a digest. An index that lacks one of `platforms` is an error, but with `may_lack`
-    only if it lacks all of them. The blobs are downloaded on demand into the scratch folder of `workspace`,
-    so the registry client has to stay open while the image is used.
+    `version` is a tag or a digest. If it names an index, that must have an image for each of `platforms`, or
+    with `may_lack` for at least one. The blobs are downloaded on demand into the scratch folder of
+    `workspace`, so the registry client has to stay open while the image is used.
 
     Raises: OrchestraError.
     """
@@ -102,8 +102,8 @@ async def find(
                 errors.append(error)
         if errors and not (may_lack and chosen):
             raise errors[0]
-        # Keep all manifests of a chosen platform. Orchestra's own indexes may have several for one platform,
-        # one for each Python version.
+        # Keep all manifests of a chosen platform: an image that uses the node's own Python may have been
+        # built for several Python versions.
         kept = {each.digest for each in root.parsed.manifests if each.platform in chosen}
         unwanted = {each.digest for each in root.parsed.manifests} - kept
 

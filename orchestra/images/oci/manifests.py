@@ -81,7 +81,7 @@ class Index(NamedTuple):
         """Returns the manifest that suits a platform best. A manifest without a platform is the last choice.
 
         `node` describes the node's Python and C library. An image without a base image uses them, so it is
-        chosen only if they are the versions that it needs.
+        chosen only if the node has the Python version that it needs, and its C library or a newer version.
 
         Raises: FormatError.
         """
@@ -137,17 +137,16 @@ def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
         raise FormatError(f"it has more than {DESCRIPTORS_MAX} entries")
     parts = tuple(map(parse_descriptor, listed))
     subject = member(document, "subject", dict)
-    # The subject, the artifact type and the annotations, which manifests and indexes have in common.
-    rest = (
+    common_fields = (
         parse_descriptor(subject) if subject else None,
         member(document, "artifactType", str),
         string_map(document, "annotations"),
     )
     if is_index:
-        return Index(media_type, parts, *rest)
+        return Index(media_type, parts, *common_fields)
     if not (config := member(document, "config", dict)):
         raise FormatError("it has no config")
-    return Manifest(media_type, parse_descriptor(config), parts, *rest)
+    return Manifest(media_type, parse_descriptor(config), parts, *common_fields)
 
 
 def parse_descriptor(document: Mapping[str, Any]) -> Descriptor:

@@ -27,35 +27,39 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
     # This writes the data directory of a new Raft cluster whose only member is named "trial". `SystemDisk` is
-    # the real file system. `info.keys` is the number of entries in the backup.
+    # the real file system.
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
+    entry_count = info.keys
     # `store_in_backup` reads the backup's entries into memory.
     # `restored_keys` loads the key file, and raises if it lacks the encryption keys that the backup needs. It
     # returns None if the cluster has no authentication, since such a cluster encrypts nothing.
-    keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
+    master_keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
         # Count at the backup's revision, because entries with a TTL (an etcd lease) begin to expire once the
         # store runs. The range from "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
-        # `keys.trust` has the cluster's security settings, including which resources besides Secrets are
-        # encrypted at rest. `prefixes` returns the store key prefixes of Secrets and of those resources.
-        encrypted = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
+        # `trust` has the cluster's security settings, including which resources besides Secrets are encrypted
+        # at rest. `prefixes` returns the store key prefixes of Secrets and of those resources.
+        encrypted = [
+            await member.store.range(Range(each, prefix_end(each))) for each in prefixes(master_keys.trust)
+        ]
     finally:
         await member.close()
-    if everything.count != info.keys:
-        raise OrchestraError(f"the restored store has {everything.count} keys of {info.keys}")
-    undecryptable = (kv.key for each in encrypted for kv in each.kvs if not _can_decrypt(kv, keys.keyring))
-    # REGISTRY is the prefix of all objects' store keys, and has nothing to do with images.
+    if everything.count != entry_count:
+        raise OrchestraError(f"the restored store has {everything.count} keys of {entry_count}")
+    keyring = master_keys.keyring
+    undecryptable = (kv.key for each in encrypted for kv in each.kvs if not _can_decrypt(kv, keyring))
+    # REGISTRY is "/registry/", the prefix of all objects' store keys.
     return [key.removeprefix(REGISTRY.encode()).decode(errors="replace") for key in undecryptable]
 
 
-def _can_decrypt(secret: KeyValue, keyring: Keyring) -> bool:
+def _can_decrypt(entry: KeyValue, keyring: Keyring) -> bool:
     """Returns whether a stored value can be decrypted with the keyring, or is not encrypted at all."""
     # An encrypted value names its encryption key by a number that starts at 1. It is 0 for plain text.
-    if number := key_number(secret.value):
+    if number := key_number(entry.value):
         try:
-            decrypt_value(secret, keyring.secret_keys[number - 1])
+            decrypt_value(entry, keyring.secret_keys[number - 1])
         except (IndexError, ValueError):
             return False
     return True

@@ -5,8 +5,9 @@ The leader is the master (control plane server) that runs the controllers. `asse
 better nodes, like Kubernetes' descheduler. The node autoscaler adds and removes nodes.
 
 The `StoreBackend` is the cluster's store, which also knows the addresses of all masters. The `ControlPlane`
-holds the term's informers, controllers and Event recorder, and the `hub`, which has a session with each
-connected agent (node daemon). The `Supervisor` runs named background tasks, and restarts those that fail.
+holds the term's informers, controllers and Event recorder. Its `objects` reads and writes API objects, and
+its `hub` has a session with each connected agent (node daemon). The `Supervisor` runs named background tasks,
+and restarts those that fail.
 """
 
 import asyncio
@@ -53,17 +54,20 @@ def start_maintenance(
         # A session is `synced` once the agent has applied its initial snapshot of the cluster's state. Until
         # then nothing is sent, which is harmless because the reboot controller repeats the request.
         if session is not None and session.synced:
-            # `id` lets the agent ignore a repeated request. `boot_id` is the node's from before the reboot.
+            # The agent ignores a request whose `id` it has already accepted, or whose `boot_id` is not the
+            # kernel's current boot ID. So a repeated request causes no second reboot.
             session.outbox.send(
                 agent.MasterMessage(reboot=agent.Reboot(id=reboot.id, boot_id=reboot.boot_id))
             )
 
-    def is_in_window(now: int) -> bool:
+    def allows_auto_reboot(now: int) -> bool:
         """Whether automatic reboots are allowed at a time, in seconds since the epoch."""
         window = settings().reboot_window
         return settings().auto_reboot and (window is None or window.is_open(now))
 
-    reconciler = RebootsReconciler(plane.controllers.context, master_liveness, send_reboot, is_in_window)
+    reconciler = RebootsReconciler(
+        plane.controllers.context, master_liveness, send_reboot, allows_auto_reboot
+    )
     reboots = Controller("reboot", reconciler, workers=1)
     # The supervisor shows `queue_length` in the task's status.
     supervisor.start("controller/reboot", reboots.run, queue_length=partial(len, reboots.queue))

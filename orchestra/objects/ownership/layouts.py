@@ -26,7 +26,8 @@ class Layout:
 
     # The Python types that the parsed JSON may have here.
     types: tuple[type, ...]
-    # The name of the type in Kubernetes' error messages, such as "map", "list" or "string".
+    # The name of the type in Kubernetes' error messages, such as "map", "list" or "string". `is_whole` also
+    # recognizes the layout of a list by it.
     expected: str
     # Whether the value has a single owner, and is replaced as a whole. Scalars are atomic.
     atomic: bool = True
@@ -107,6 +108,7 @@ _fields: Final = RecursiveMemo[Schema, dict[str, Layout]](lambda schema: {}, _fi
 
 
 def _field_layout(message_field: Field) -> Layout:
+    # `single` is the layout of the field's value, or of one item if the field is a list or a map.
     if message_field.schema is None:
         single = _LEAVES.get(message_field.shape, STRING)
     else:
@@ -126,7 +128,7 @@ def _field_layout(message_field: Field) -> Layout:
 
 def _key_default(key: Field) -> str | int | None:
     """Returns the value that a list's key field has in an item that omits it, or None if it has none."""
-    # `key_default` is the declared default, such as "TCP" for a port's protocol, or "". `always_written`
+    # `key.key_default` is the declared default, such as "TCP" for a port's protocol, or "". `always_written`
     # means that the field has no `omitempty` in Kubernetes' Go type, so it defaults to "" or 0.
     if key.key_default or key.always_written:
         return key.key_default if key.shape is Shape.STRING else 0

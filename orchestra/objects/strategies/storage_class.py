@@ -72,9 +72,8 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
-        # With this annotation of Orchestra's, a claim must fit into a disk's free space ("measured"), also
-        # reserves its full size ("reserved"), or is "unchecked". `space_rule` returns the value or its
-        # default.
+        # This annotation of Orchestra's selects how a claim's size is checked against a node's disk.
+        # `space_rule` returns the annotation's value, or the default if it is missing.
         errors.one_of(
             f"metadata.annotations[{SPACE_ANNOTATION}]", space_rule(obj), SPACE_RULES, optional=False
         )
@@ -130,15 +129,15 @@ def _validate_topologies(errors: FieldErrors, obj: storage.StorageClass) -> None
     terms: set[frozenset[object]] = {frozenset()}
     for index, term in enumerate(obj.allowedTopologies):
         term_path = f"allowedTopologies[{index}].matchLabelExpressions"
-        keys = set[str]()
+        seen_keys = set[str]()
         for number, expression in enumerate(term.matchLabelExpressions):
             path = f"{term_path}[{number}]"
-            values = set[str]()
+            seen_values = set[str]()
             errors.check(f"{path}.key", expression.key, names.qualified_name)
             errors.require_fields(path, expression, "values")
-            errors.lenient.unique(f"{path}.key", expression.key, keys)
+            errors.lenient.unique(f"{path}.key", expression.key, seen_keys)
             for value_index, value in enumerate(expression.values):
-                errors.lenient.unique(f"{path}.values[{value_index}]", value, values)
+                errors.lenient.unique(f"{path}.values[{value_index}]", value, seen_values)
         canonical_term = frozenset((each.key, frozenset(each.values)) for each in term.matchLabelExpressions)
         if canonical_term in terms:
             errors.lenient.duplicate(term_path, term)

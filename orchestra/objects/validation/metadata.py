@@ -81,7 +81,7 @@ def validate_labels(
             continue
         item_path = _entry_path(path, key)
         at_map = errors.with_kubernetes_path(item_path, kubernetes_path or path)
-        # For a key such as "/name" or "example.com/", REST clients too get the path of the entry.
+        # As an exception, REST clients get the entry's path for a key such as "/name" or "example.com/".
         key_errors = errors if _has_empty_part(key) else at_map
         key_errors.check(item_path, key, names.qualified_name)
         at_map.check(item_path, value, names.label_value)
@@ -235,17 +235,17 @@ def validate_template_metadata(errors: FieldErrors, metadata: meta.ObjectMeta, p
 
 def validate_conditions(errors: FieldErrors, conditions: Sequence[meta.Condition], path: str) -> None:
     """Checks conditions of the standard type meta.Condition, which newer kinds use."""
-    seen = set[str]()
+    seen_types = set[str]()
     for index, condition in enumerate(conditions):
         item_path = f"{path}[{index}]"
         errors.check(f"{item_path}.type", condition.type, names.qualified_name)
-        errors.unique(f"{item_path}.type", condition.type, seen)
+        errors.unique(f"{item_path}.type", condition.type, seen_types)
         if condition.status not in _STATUSES:
             errors.not_supported(f"{item_path}.status", condition.status, _STATUSES)
         errors.at_least(f"{item_path}.observedGeneration", condition.observedGeneration, minimum=0)
         if not condition.lastTransitionTime.seconds:
             errors.required(f"{item_path}.lastTransitionTime", "must be set")
-        errors.check_required(f"{item_path}.reason", condition.reason, _reason_problem, "must be set")
+        errors.check_required(f"{item_path}.reason", condition.reason, _reason_problem, detail="must be set")
         for field, limit in (("reason", 1024), ("message", 32 * 1024)):
             if len(getattr(condition, field).encode()) > limit:
                 errors.too_long(f"{item_path}.{field}", limit)

@@ -7,7 +7,7 @@ tables, which `KernelNames` provides.
 starting a process. All functions block.
 
 An agent that runs as root keeps its tables in the machine's own network namespace, and any other agent in a
-separate one. `@netns.in_pod_network` runs a function in the namespace that has the tables.
+separate one. `@netns.in_pod_network` runs a function in the namespace that has the tables, not in a pod's.
 """
 
 import errno
@@ -94,15 +94,15 @@ def commit(commands: Iterable[str]) -> None:
         raise OSError(f"nft: {why[:_ERROR_CHARS]}")
 
 
-def commit_requests(kernel: Netlink, requests: Sequence[Request]) -> None:
+def commit_requests(connection: Netlink, requests: Sequence[Request]) -> None:
     """Sends requests, each (type, flags, body), over netlink as one transaction. Raises: OSError."""
-    kernel.request_batch((_BATCH_BEGIN, 0, _BATCH_HEAD), requests, (_BATCH_END, 0, _BATCH_HEAD))
+    connection.request_batch((_BATCH_BEGIN, 0, _BATCH_HEAD), requests, (_BATCH_END, 0, _BATCH_HEAD))
 
 
-def dump_set_elements(kernel: Netlink, family: int, table: str, name: str) -> Iterator[dict[int, bytes]]:
+def dump_set_elements(connection: Netlink, family: int, table: str, name: str) -> Iterator[dict[int, bytes]]:
     """Yields the netlink attributes of each element of a set. Raises: OSError."""
     request = bytes((family, 0, 0, 0)) + encode_attribute(_TABLE, table) + encode_attribute(_SET, name)
-    for body in kernel.iter_replies(_GETSETELEM, request, DUMP):
+    for body in connection.iter_replies(_GETSETELEM, request, DUMP):
         for _, encoded in iter_attributes(decode_attributes(body, _NFGENMSG_BYTES)[_ELEMENTS]):
             yield decode_attributes(encoded)
 
@@ -151,8 +151,8 @@ def is_foreign_change(notification: bytes) -> bool:
     return not notification[24:].startswith(_AGENT_TABLE_PREFIX)
 
 
-def _exists(kind: int, version: int, attributes: bytes, flags: int) -> bool:
-    family = {4: socket.AF_INET, 6: socket.AF_INET6}.get(version, INET)
+def _exists(kind: int, ip_version: int, attributes: bytes, flags: int) -> bool:
+    family = {4: socket.AF_INET, 6: socket.AF_INET6}.get(ip_version, INET)
     return bool(_query(kind, family, attributes, flags))
 
 
@@ -160,8 +160,8 @@ def _exists(kind: int, version: int, attributes: bytes, flags: int) -> bool:
 def _query(kind: int, family: int, attributes: bytes, flags: int) -> list[bytes]:
     """Sends a request of the type `kind`, and returns its replies. A missing object gives an empty list."""
     try:
-        with Netlink(NETFILTER) as kernel:
-            return kernel.request(kind, bytes((family, 0, 0, 0)) + attributes, flags)
+        with Netlink(NETFILTER) as connection:
+            return connection.request(kind, bytes((family, 0, 0, 0)) + attributes, flags)
     except OSError as error:
         # ENOENT means that the object does not exist. The other errors come from a kernel without nftables.
         if error.errno in (errno.ENOENT, errno.EINVAL, errno.EPROTONOSUPPORT, errno.EOPNOTSUPP):

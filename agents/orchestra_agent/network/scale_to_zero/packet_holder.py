@@ -8,9 +8,9 @@ queue, and the holder asks the control plane to *wake* the Service, that is, to 
 forward to a pod and that pod listens, the packet traverses the rules again. So no connection passes through
 the node agent. If the agent dies, a held packet is lost and the client retransmits it.
 
-`loader.py` creates the holder, and `KernelServices`, which writes the rules, calls `attach`, `release` and
-`detach`. `KernelServices.is_current` is true if it has written its nftables tables, and no other program has
-changed them since.
+`loader.py` creates the holder. `KernelServices` is the agent's object that writes the rules, and it calls
+`attach`, `release` and `detach`. Its `is_current` is true if it has written its nftables tables, and no other
+program has changed them since.
 
 A `Ruleset` is the agent's model of the rules. A *frontend* is an IP address, protocol and port that clients
 connect to. `rules.owner(frontend)` is the (namespace, name) of its Service, and `rules.target(frontend)` has
@@ -55,12 +55,12 @@ class PacketHolder:
         self,
         waker: ServiceWaker,
         catalog: ServiceCatalog,
-        kernel: KernelServices,
+        rule_writer: KernelServices,
         record: Callable[[RecordEvent], None],
     ) -> None:
         self._waker = waker
         self._catalog = catalog
-        self._kernel = kernel
+        self._rule_writer = rule_writer
         self._record = record
         self._loop = asyncio.get_running_loop()
         # The packets in the queue that have been read and have had no verdict yet.
@@ -156,8 +156,9 @@ class PacketHolder:
         for packet in queue.packets(_PACKETS_PER_READ):
             # A packet whose Service was just deleted is filed under an empty key until the next `release`.
             service = rules.owner(packet.frontend) or ("", "")
-            rejected_or_replaced = self._held.add(service, packet, self._loop.time())
-            self._drop(rejected_or_replaced)
+            # `add` returns this packet if too many are held, or the earlier SYN that this one retransmits.
+            to_drop = self._held.add(service, packet, self._loop.time())
+            self._drop(to_drop)
             self._wake(service)
             self._schedule()
 
@@ -175,14 +176,14 @@ class PacketHolder:
             self._timer = self._loop.call_later(WAKE_REPEAT_S, self._tick)
 
     def _tick(self) -> None:
-        """Drops expired packets, and repeats the requests to wake Services."""
+        """Drops the packets that have been held too long, and repeats the requests to wake Services."""
         self._timer = None
         if self._is_unsupported:
             to_wake = [each for each in self._catalog.service_keys() if self._catalog.is_asleep(each)]
         else:
             self._drop(self._held.expire(self._loop.time()))
             # A packet may have entered the queue while the rules were changing.
-            if self._kernel.is_current:
+            if self._rule_writer.is_current:
                 self.release()
             to_wake = self._held.services()
         for service in to_wake:
@@ -194,11 +195,11 @@ class PacketHolder:
         # Before the control plane scales a workload to zero, it marks the endpoints as not ready and asks for
         # the idle time once more. So wait for writes of nftables rules that are in progress: they may remove
         # those endpoints, and until then a new connection could reach a pod after the measurement.
-        await self._kernel.wait_for_syncs()
-        has_pod_network = self._kernel.has_layout
+        await self._rule_writer.wait_for_syncs()
+        has_pod_network = self._rule_writer.has_layout
         if not has_pod_network:
             return {}
-        if self._attached is None or not self._kernel.is_current:
+        if self._attached is None or not self._rule_writer.is_current:
             # The idle time is unknown, so report every Service as in use.
             return dict.fromkeys(services, 0)
         _, rules = self._attached

@@ -28,9 +28,9 @@ ENTRIES_MAX: Final = 50_000
 async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> None:
     """Sends the file or the directory listing at `path` in the log folder.
 
-    `folder` is None on a node without a log folder, which then appears as empty. The first message has
-    `opened=True` and no content. Its `entry` is FILE, DIRECTORY, MISSING or FORBIDDEN. Any content follows in
-    messages with `data`.
+    `folder` is None on a node without a log folder, which then appears as empty. The first message, marked by
+    `opened=True`, only says in `entry` what is at the path: FILE, DIRECTORY, MISSING or FORBIDDEN. Any
+    content follows in messages with `data`.
 
     Raises: OrchestraError if reading fails.
     """
@@ -67,13 +67,13 @@ def open_inside(folder: Path, path: bytes) -> int:
     a NUL in the path.
     """
     top = os.path.realpath(os.fsencode(folder))
-    # O_PATH does not open a device or a pipe. The checks are made on the file descriptor, so it does not
-    # matter if a pod changes a link meanwhile.
+    # O_PATH gives a descriptor without opening the file, which might be a device or a pipe. The checks are
+    # made on that descriptor, so a pod cannot bypass them by changing a symbolic link meanwhile.
     handle = os.open(top + os.path.normpath(b"/" + path.lstrip(b"/")), os.O_PATH | os.O_CLOEXEC)
     try:
-        own_name = f"/proc/self/fd/{handle}".encode()
+        proc_link = f"/proc/self/fd/{handle}".encode()
         status = os.fstat(handle)
-        resolved = os.readlink(own_name)
+        resolved = os.readlink(proc_link)
         # Comparing paths is not enough. A link to /proc/PID/root/var/log/x opens a file in the mount
         # namespace of that process, yet `resolved` is /var/log/x. So also check that it is the same inode.
         is_inside = os.path.commonpath([top, os.path.join(b"/", resolved)]) == top and os.path.samestat(
@@ -81,7 +81,7 @@ def open_inside(folder: Path, path: bytes) -> int:
         )
         if not is_inside or not (stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)):
             raise PermissionError("not a file or a directory in the log folder")
-        return os.open(own_name, os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(proc_link, os.O_RDONLY | os.O_CLOEXEC)
     finally:
         os.close(handle)
 

@@ -24,7 +24,7 @@ from orchestra.base.errors import UsageError
 
 # The ping timeout that grpcio gets with `Keepalive.allows_pauses`. It is so long that grpcio's own check is
 # in effect turned off. KeepaliveMonitor decides instead when a connection is dead.
-_PAUSE_MS_MAX: Final = 3_600_000
+_LONG_PING_TIMEOUT_MS: Final = 3_600_000
 # The key is (streams requests, streams responses).
 _MAKE_HANDLER: Final[Mapping[tuple[bool, bool], Callable[..., Any]]] = {
     (False, False): grpc.unary_unary_rpc_method_handler,
@@ -48,10 +48,10 @@ class GrpcioServer:
     ) -> None:
         handlers = _Handlers(methods, keepalive)
         if keepalive.allows_pauses:
-            # Each RPC method may override the server's keep-alive settings, but grpcio has only one ping
-            # interval per server. It gets the shortest.
+            # Each RPC method may have its own keep-alive settings, but grpcio has only one ping interval per
+            # server. So use the shortest interval of all methods.
             interval_ms = min((method.keepalive or keepalive).interval_ms for method in methods.values())
-            keepalive = keepalive._replace(interval_ms=interval_ms, timeout_ms=_PAUSE_MS_MAX)
+            keepalive = keepalive._replace(interval_ms=interval_ms, timeout_ms=_LONG_PING_TIMEOUT_MS)
         self._server = grpc.aio.server(
             handlers=(handlers,),
             options=server_arguments(keepalive, request_bytes_max, response_bytes_max),
@@ -64,7 +64,7 @@ class GrpcioServer:
         return 0
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
-        """Listens on `listen`, and on the same port of `further_hosts`. Returns the port."""
+        """Listens on HOST:PORT, and on the same port of the addresses `further_hosts`. Returns the port."""
         try:
             port = self._server.add_insecure_port(listen)
             for host in further_hosts:
@@ -147,7 +147,7 @@ class _ServedCall:
         """Returns None, because this server does not support TLS."""
 
     def origin(self) -> RequestOrigin:
-        """Returns a RequestOrigin without a socket, because grpcio does not expose the call's connection."""
+        """Returns an empty description of the call's connection, because grpcio does not expose it."""
         return RequestOrigin()
 
     def trailing_metadata(self) -> Metadata:

@@ -37,7 +37,7 @@ class ServiceAccountsReconciler:
         return [namespace.metadata.name for namespace in self._namespaces.list()]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        """Handles a change of a ServiceAccount, or of a Namespace, which has no namespace itself."""
+        """Queues the namespace of a changed ServiceAccount, or a changed Namespace itself."""
         # `latest` returns `new`, or `old` if the object was deleted.
         metadata = latest(old, new).metadata
         self.queue.add(metadata.namespace or metadata.name)

@@ -2,7 +2,7 @@
 
 Each reconcile deletes the objects that `plans/namespaces.py` selects, and asks the aggregated API servers to
 delete theirs. It reports in the namespace's conditions what is left. Once nothing is left, it removes the
-`kubernetes` finalizer, and the store then removes the namespace.
+`kubernetes` finalizer, and the API server then removes the namespace.
 
 `objects.mutate` reads an object, lets a function change it, and writes it back. `unless_gone` ignores the
 error if the object no longer exists. Namespaces are cluster-scoped, so they are read with the namespace "".
@@ -31,9 +31,9 @@ from orchestra.store.informer import Informer
 # namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched
 # here.
 RECHECK_NS = 5_000_000_000
-# The cooldown is the least time between two reconciles of a namespace. It is `cooldown_ns_for(objects)` times
-# this factor, which gives one second for a thousand objects. It has to be long because each reconcile repeats
-# the delete of every object that is still terminating.
+# The cooldown is the least time between two reconciles of a namespace. It grows with the number of objects
+# that the last reconcile has deleted, and this factor makes it one second for a thousand objects. It has to
+# be long because each reconcile repeats the delete of every object that is still terminating.
 _COOLDOWN_FACTOR = 20
 
 
@@ -53,7 +53,7 @@ class NamespacesReconciler:
         self._last_deletion_ns = 0
         self._namespaces = context.informers.of(NAMESPACE)
         self._namespaces.subscribe(self._namespace_changed)
-        # Events change often and never block a deletion, so they need no cache here.
+        # Events change often and are deleted at once, so this controller does not watch them.
         caches = context.informers.subscribe_all(lambda kind: kind is not EVENT, self._object_changed)
         # The controller starts once the caches in `self.informers` are synced. Those of custom kinds are left
         # out, because a CustomResourceDefinition may be deleted before the cache of its kind has synced.
@@ -95,7 +95,7 @@ class NamespacesReconciler:
             self.queue.add(namespace.metadata.name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Takes the next step of the deletion. It lists from the store, since caches may miss new objects."""
+        """Takes the next step of the deletion. It lists without the caches, which may miss new objects."""
         if key in self._deleted_at_ns:
             # `kubectl delete -f` deletes a manifest's namespace first, and reports an error for each later
             # object that is already gone. So wait until no object has been deleted for a second, but at most
@@ -110,7 +110,7 @@ class NamespacesReconciler:
         # `defined` tracks the CustomResourceDefinitions. Wait until it is up to date, so that `kinds.stored`
         # returns all built-in and custom kinds.
         await self._objects.defined.catch_up()
-        # 1 for each kind of which the namespace has any object, and otherwise 0.
+        # Each count is 0 or 1, because the plan only needs to know whether a kind has any object.
         counts = {}
         for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:
             page = await self._objects.list(kind, key, limit=1)
@@ -125,7 +125,7 @@ class NamespacesReconciler:
             if POD in plan.delete
             else await self._apis.delete_namespace_content(key, from_servers_in_namespace=False)
         )
-        # The result has the objects that remain on the aggregated servers, the errors from discovering their
+        # `remote` has the objects that remain on the aggregated servers, the errors from discovering their
         # kinds, and the errors from deleting objects. There is work left unless all three are empty.
         has_remote_work = any(remote)
         deleted = 0

@@ -23,7 +23,7 @@ from orchestra.store.volume_caches import VolumeCaches
 
 
 class EphemeralVolumesReconciler:
-    """Creates the missing claims of each pod's ephemeral volumes. The keys identify pods."""
+    """Creates the missing claims of each pod's ephemeral volumes. The work queue's keys identify pods."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
@@ -31,6 +31,7 @@ class EphemeralVolumesReconciler:
         self._recorder = context.recorder("ephemeral_volume")
         # The informers of pods, claims and volumes, with lookups between them such as `pods_using` a claim.
         self._caches = caches = VolumeCaches(context.informers)
+        # The controller's workers start only once these caches are synced.
         self.informers = (caches.pods, caches.claims)
         # `parts` is a mask of the object's parts (metadata, spec, status) whose updates call the handler.
         # NO_PART is the empty mask, so only the creation and deletion of a pod call it.
@@ -50,6 +51,7 @@ class EphemeralVolumesReconciler:
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
         if old is not None and new is None:
+            # A pod whose claim was deleted may need a new one, so treat it like a new pod.
             for pod in self._caches.pods_using(claim_key(old)):
                 self._pod_changed(None, pod)
 

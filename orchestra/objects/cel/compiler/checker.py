@@ -7,7 +7,8 @@ as `all` or `map` expands; `tree.py` describes the kinds of nodes.
 A `CelType` has a `kind`, a `name`, and its type arguments in `params`. It `is_generic` if it is or contains a
 type variable, and its `size` counts the types that it consists of. The kind "opaque" is for types without
 fields, such as `net.IP` and `optional(T)`, and "type" is the type of a type. An `Issue` is an error's
-character offset and its message.
+character offset and its message. A node whose error has been reported gets the type ERROR, which matches
+every type, so that it causes no further errors.
 
 Source: https://github.com/google/cel-spec/blob/v0.24.0/doc/langdef.md#gradual-type-checking
 """
@@ -82,7 +83,10 @@ class _Bindings:
         return CelType("parameter", f"_var{self._variable_count}")
 
     def instantiate(self, declared: CelType, renamed: dict[str, CelType]) -> CelType:
-        """Copies a type from a signature with new type variables. `renamed` collects them for one call."""
+        """Copies a type from a function's signature, replacing its type variables with new ones.
+
+        `renamed` records each replacement by the old name, so that all types of one signature share them.
+        """
         if declared.kind == "parameter":
             return renamed.get(declared.name) or renamed.setdefault(declared.name, self.new_variable())
         if not declared.is_generic:
@@ -136,6 +140,7 @@ class _Bindings:
         if actual.name != expected.name:
             return False
         self._steps += len(actual.params)
+        # Any two types of the kind "type" match, so that `type(1) == string` can be checked.
         return actual.kind == "type" or all(map(self._fits, actual.params, expected.params))
 
     def _bind(self, parameter: CelType, of_type: CelType) -> bool:
@@ -190,7 +195,7 @@ class _Checker:
         self.bindings = _Bindings()
         self.issues: list[Issue] = []
         self._variables = variables
-        # The variables of the enclosing folds.
+        # The types of the loop variables and accumulators of the enclosing folds.
         self._locals: dict[str, CelType] = {}
 
     def check(self, node: ExprNode) -> CelType:

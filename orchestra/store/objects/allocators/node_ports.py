@@ -33,7 +33,8 @@ from orchestra.store.objects.reservations import Reservation, ReservationSet
 
 NODE_PORT_FIRST = 30_000
 NODE_PORT_LAST = 32_767
-# Lower ports are allocated only if a Service names one, or all others are taken. Source: Kubernetes KEP-3668.
+# Ports below this one are allocated only if a Service names one, or if all other ports are taken.
+# Source: Kubernetes KEP-3668.
 DYNAMIC_FIRST = 30_086
 
 PREFIX = b"/registry/ranges/nodeports/"
@@ -146,10 +147,10 @@ class NodePortAllocator:
                     port.nodePort = number
         return ReservationSet(reservations, () if old is None else release_node_ports(old, new))
 
-    async def _pick_free_ports(self, count: int, own: set[int]) -> list[int]:
-        """Picks `count` free ports at random, other than the Service's `own`. Raises: TooManyRequests."""
+    async def _pick_free_ports(self, count: int, excluded: set[int]) -> list[int]:
+        """Picks `count` free ports at random, none of them in `excluded`. Raises: TooManyRequests."""
         found = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
-        taken = own | {int(kv.key[len(PREFIX) :]) for kv in found.kvs}
+        taken = excluded | {int(kv.key[len(PREFIX) :]) for kv in found.kvs}
         for first in (DYNAMIC_FIRST, NODE_PORT_FIRST):
             free = [port for port in range(first, NODE_PORT_LAST + 1) if port not in taken]
             if len(free) >= count:

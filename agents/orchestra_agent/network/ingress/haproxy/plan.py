@@ -11,10 +11,10 @@ HAProxy routes by look-ups in one map file, routes.map, whose entries lead from 
 backend. A plan refers to a backend by its "key", a hash of its settings. `state.py` later gives each backend
 its name in HAProxy, and puts the names in place of the keys. A backend's `rules` are configuration lines.
 
-A frontend looks up a request's host name several times, until one look-up matches: a.b.com, then *.b.com,
-then *.com. Each look-up has a number, its "level", and they run in ascending order. A `Step` is a piece of a
-frontend's configuration: (frontend name, level, lines to run at that level). A "snippet" is a piece of
-configuration that contains users' text, and that HAProxy may therefore reject.
+A frontend tries the hosts that match a request in turn: for a.b.com, first a.b.com, then *.b.com, then *.com,
+and last the catch-all host. Each of these look-ups has a number, its "level", and they run in ascending
+order. A `Step` is a piece of a frontend's configuration: (frontend name, level, lines to run at that level).
+A "snippet" is a piece of configuration that contains users' text, and that HAProxy may therefore reject.
 
 Orchestra can scale an idle Service's pods to zero. HAProxy then sends the Service's requests to a backup
 server, which is a Unix socket of the node agent. The agent holds them until the Service has a pod, and then
@@ -76,6 +76,7 @@ class Frontend(NamedTuple):
     # The file of the default certificate, or "".
     default: str
     # The port at which this node really listens if that is not `port`, such as 8443 for 443. Otherwise 0.
+    # It is used for the header x-forwarded-port.
     moved: int = 0
 
 
@@ -84,7 +85,7 @@ class Pool(NamedTuple):
 
     # The lines of the backend's section, without its servers.
     rules: str
-    # The arguments of each server, by its name. A backend that answers by itself has None.
+    # The arguments of each server, by its name. None if HAProxy itself responds, as with a redirect or a 404.
     servers: Mapping[str, str] | None
 
 
@@ -136,7 +137,8 @@ class ProxyPlanner:
         """Compiles a plan. `rejected` has the reason for each rejected snippet and certificate digest."""
         plan = ProxyPlan()
         backends = self._add_hosts(desired, rejected, plan)
-        # Some backends always exist, so that a first redirect or ACME response needs no reload.
+        # The backends for errors, redirects to HTTPS and fixed responses exist even while no rule uses them,
+        # so that adding the first such rule needs no reload.
         for backend in permanent_backends(listener.front for listener in desired.listeners.values()):
             backends[backend.key] = backend
             plan.snippets.discard(backend.rules)
@@ -149,13 +151,13 @@ class ProxyPlanner:
     ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
         backends: dict[str, BackendSpec] = {}
-        # `isolate_hosts` stops a request for a.b.com that matches none of that host's rules from being routed
-        # by *.b.com, if the wildcard belongs to an untrusted namespace.
-        for key, host in tenancy.isolate_hosts(desired.hosts).items():
-            front_name = key[0]
+        # `isolate_hosts` keeps one namespace's Ingress for *.b.com from getting the requests for another
+        # namespace's a.b.com that match none of that host's rules.
+        for host_key, host in tenancy.isolate_hosts(desired.hosts).items():
+            front_name = host_key[0]
             if (listener := desired.listeners.get(front_name)) is None:
                 continue
-            cached = earlier.get(key)
+            cached = earlier.get(host_key)
             if (
                 cached is None
                 or cached[:2] != (host, listener.front)
@@ -164,7 +166,7 @@ class ProxyPlanner:
                 compiled = plan_host(host, listener.front, rejected)
             else:
                 compiled = cached[2]
-            self._hosts[key] = host, listener.front, compiled
+            self._hosts[host_key] = host, listener.front, compiled
             backends |= compiled.backends
             plan.entries |= compiled.entries
             plan.steps |= compiled.steps
@@ -209,8 +211,9 @@ class ProxyPlanner:
             else:
                 usable[name] = content
         hosts: dict[str, list[routes.Host]] = {name: [] for name in desired.listeners}
-        for key, (host, _, _) in self._hosts.items():
-            hosts[key[0]].append(host)
+        for host_key, (host, _, _) in self._hosts.items():
+            front_name = host_key[0]
+            hosts[front_name].append(host)
         for name, listener in desired.listeners.items():
             front = listener.front
             frontend_name = front_id(name)
@@ -227,8 +230,8 @@ class ProxyPlanner:
             plan.frontends[frontend_name] = Frontend(
                 front.port, front.tls, addresses, default, front.moved_ports.get(front.port, 0)
             )
-            # Every frontend has three look-ups: for the exact name, for a wildcard that replaces the first
-            # label, and for the catch-all host. A step with no lines adds only the look-up of its level.
+            # Every frontend has at least three look-ups: for the exact name, for a wildcard that replaces the
+            # first label, and for the catch-all host. A step with no lines adds only its level's look-up.
             plan.steps.update((frontend_name, level, "") for level in (EXACT, ONE_LABEL, ALL_NAMES))
 
 

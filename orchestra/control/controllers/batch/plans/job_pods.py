@@ -27,7 +27,7 @@ STOPPED = "orchestra.dev/stopped-by-job"
 _INDEX_VARIABLE = "JOB_COMPLETION_INDEX"
 # The back-off after the first failure. It doubles with each consecutive failure (see `FailureStreak`).
 _RETRY_SECONDS = 10
-# The first back-off if the pod was deleted. That does not suggest a broken program, so the wait is shorter.
+# The first back-off if the pod was deleted. It is shorter, because the program is probably not broken.
 _RETRY_DELETED_SECONDS = 1
 _RETRY_SECONDS_MAX = 360
 # A container's finish time that is further in the future than this is ignored.
@@ -159,7 +159,7 @@ def earlier_failures(pod: core.Pod) -> tuple[int, int]:
 
 
 def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] = (0, 0)) -> core.Pod:
-    """Builds a pod of the Job. `failures` is stored in its annotations, where `earlier_failures` reads it."""
+    """Builds a pod of the Job. `failures` is the index's (counted, ignored) failures so far."""
     pod = pod_from_template(job)
     metadata = pod.metadata
     add_tracking_finalizer(pod)
@@ -185,6 +185,7 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
 def _ended_at(pod: core.Pod, now: int) -> int:
     """Returns the latest of the times at which a pod was created, was deleted, or had a container finish."""
     metadata = pod.metadata
+    # The deletionTimestamp is the end of the grace period, so subtract that to get the time of the request.
     deleted = metadata.deletionTimestamp.seconds - metadata.deletionGracePeriodSeconds
     exits = (status.state.terminated.finishedAt.seconds for status in _container_statuses(pod))
     # Ignore finish times in the future, which a node with a wrong clock can report.
