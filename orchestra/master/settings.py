@@ -1,8 +1,8 @@
 """The settings of a master (a control plane server), and the addresses derived from them.
 
 `cli/daemons/master_flags.py` creates them from the flags of `orchestra master`. Addresses are HOST:PORT.
-The "leader" is the master that runs the controllers. The "embedded store" is the one that the masters
-replicate among themselves with Raft, unless they use an external etcd.
+The "embedded store" is the one that the masters replicate among themselves with Raft, unless they use an
+external etcd. The "leader" is the master that runs the controllers. With Raft, it is the Raft leader.
 """
 
 from collections.abc import Mapping
@@ -105,7 +105,8 @@ class MasterSettings:
     maintenance: MaintenanceSettings = field(default_factory=MaintenanceSettings)
     # Whether a new cluster is created without TLS and authentication. An existing cluster ignores it.
     insecure: bool = False
-    # The file with this master's secret keys. None is allowed with an external etcd: the keys are then there.
+    # The file with this master's private key and the cluster's signing and encryption keys. With an external
+    # etcd it may be None, and the cluster's keys are then stored in etcd.
     key_file: Path | None = None
     # The token with which this master joins a cluster, and the public key of that cluster's CA.
     join_string: JoinString | None = None
@@ -127,7 +128,7 @@ class MasterSettings:
     acme: AcmeSettings | None = None
     # How many processes the master runs as, or 0 for as many as suit the machine (`--processes=auto`).
     processes: int = 1
-    # The master is one process until the cluster has this many nodes.
+    # The master delays its split into `processes` processes until the cluster has this many nodes.
     split_nodes: int = SPLIT_NODES
     # How often the leader samples the resource usage of pods and nodes, or 0 for never.
     history_seconds: float = HISTORY_SECONDS

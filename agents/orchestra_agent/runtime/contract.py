@@ -64,7 +64,7 @@ class Security:
     group: int | None = None
     # Supplementary groups.
     groups: tuple[int, ...] = ()
-    # Whether to add the groups that list the user in the container's /etc/group.
+    # Whether the process also gets the groups that list its user as a member in the container's /etc/group.
     named_groups: bool = True
     # A mask with one bit for each capability, by the kernel's numbers.
     capabilities: int = 0
@@ -75,7 +75,7 @@ class Security:
     read_only: bool = False
     # procMount: Unmasked, which leaves all of /proc visible.
     unmasked: bool = False
-    # "default", "" for no filter, or the path of a profile relative to the agent's data directory.
+    # The seccomp profile: "default", "" for none, or a file's path relative to the agent's data directory.
     seccomp: str = "default"
     # Paths of the node's devices that also appear in the container's /dev.
     devices: tuple[str, ...] = ()
@@ -111,8 +111,7 @@ class Root:
     #   "programs"  only the node's paths in `shown`, read-only
     base: str = "node"
     # The directories of the image's layers, the lowest first. If `base` is not "image", they are optional,
-    # and hold only an application's own files in /app. That directory is mounted at /app over the node's
-    # files.
+    # and hold only an application's own files: their directory /app is mounted at /app in the container.
     layers: tuple[str, ...] = ()
     # The image's VOLUMEs. Each becomes a mount that is removed with the container.
     image_volumes: tuple[str, ...] = ()
@@ -161,10 +160,13 @@ class VolumeMount:
     volume: str
     # Whether later mounts of the host below `source` appear in the container too (HostToContainer).
     follows_host: bool = False
-    # The kind of volume: "node" for a hostPath; "remote" for an NFS export or a block device; "disk" or
-    # "memory" for an emptyDir; "files" if the agent writes the files, as for a ConfigMap, or "secrets" if
-    # they include a Secret or a token; "token" for the automatically mounted service account token; otherwise
-    # "".
+    # The kind of volume, or "" if it is none of these:
+    #   "node"            a hostPath
+    #   "remote"          an NFS export or a block device
+    #   "disk", "memory"  an emptyDir
+    #   "files"           files that the agent writes, as for a ConfigMap
+    #   "secrets"         such files, if they include a Secret or a token
+    #   "token"           the automatically mounted service account token
     kind: str = ""
     # Whether the container's own mounts below `target` appear wherever the volume is (Bidirectional).
     is_bidirectional: bool = False
@@ -178,6 +180,7 @@ class VolumeMount:
 class ContainerSpec:
     """One run of a container."""
 
+    # The name of this run, `<pod uid>/<container>/<run>`.
     container: str
     pod: str
     argv: Sequence[str]
@@ -370,9 +373,9 @@ class Runtime(Protocol):
         """Sends the main process its stop signal. Does nothing if that process has ended.
 
         The kernel drops a signal for which PID 1 has no handler, so such a container would not stop. The
-        runtime then kills it before the end of the grace period, as soon as none of its other processes could
-        still be finishing work. It does not wait for probes, hooks and `kubectl exec`, nor for the programs
-        `sleep` and `tail`, with which scripts often keep a container alive.
+        runtime then kills it without waiting out the grace period, as soon as its other processes have ended.
+        It does not wait for probes, hooks and `kubectl exec`, nor for the programs `sleep` and `tail`, with
+        which scripts often keep a container alive.
         """
         ...
 
@@ -416,7 +419,10 @@ class Runtime(Protocol):
         ...
 
     async def stats(self, pod: str = "") -> Mapping[str, ResourceUsage]:
-        """Returns the usage by container, and with cgroups also by pod. The pod "" stands for all pods."""
+        """Returns the usage by container name, and with cgroups also by pod uid.
+
+        With `pod`, only that pod and its containers are measured.
+        """
         ...
 
     async def cgroup_folders(self) -> Mapping[str, str]:
@@ -464,7 +470,7 @@ class Runtime(Protocol):
         call: the request, already encoded as HTTP/2 frames, because the spawner has no gRPC library.
         hold_s: how long the spawner keeps the call open. If it breaks earlier, the master can tell that the
             whole machine has gone down.
-        tls: the server's name, and the files of the CA bundle, the certificate and the key.
+        tls: the server's name, and the files of the CA bundle, the certificate and the key. Empty for no TLS.
 
         Returns False if the spawner is of release 0.3.0, which cannot keep the call open.
         """

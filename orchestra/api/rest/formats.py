@@ -63,7 +63,7 @@ class BodyType(NamedTuple):
     api_version: str
     kind: str
     message: type[Message]
-    # For a custom kind, the kind of its lists; otherwise "". Custom objects cannot be sent as protobuf, and
+    # For a custom resource, its CRD's listKind; otherwise "". Custom objects cannot be sent as protobuf, and
     # keep their apiVersion and kind even as items of a list.
     custom_list_kind: str = ""
 
@@ -160,7 +160,7 @@ def typed_json(type_: BodyType, encoded: bytes) -> bytes:
 
 def _item_json(type_: BodyType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, without its kind and its apiVersion."""
-    # A BodyType whose class is ObjectMeta stands for PartialObjectMetadata: see `metadata_type` below.
+    # In the BodyType of a PartialObjectMetadata, `message` is ObjectMeta (see `metadata_type`).
     if type_.message is meta.ObjectMeta:
         return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _read_metadata(encoded)[1])
     return json_of(type_.message, encoded)
@@ -297,4 +297,5 @@ def _envelope_start(api_version: str, kind: str) -> bytes:
 @lru_cache(1024)
 def _json_head(api_version: str, kind: str) -> bytes:
     """Returns the start of a JSON object with its kind and apiVersion, without the closing brace."""
+    # Cut off the closing brace and the line break after it.
     return encode_document(ResponseFormat(), {"kind": kind, "apiVersion": api_version})[:-2]

@@ -33,8 +33,8 @@ class _MasterBalancer(MasterRelay):
             client_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # The base class chooses a ready master's address, or "" if none answers.
             if master := await self._assign_master():
-                already_received = b""
-                await relay_bytes(client_socket, already_received, master)
+                bytes_read_from_client = b""
+                await relay_bytes(client_socket, bytes_read_from_client, master)
 
 
 async def _run(address: str, masters: list[str], stop: asyncio.Event) -> int:

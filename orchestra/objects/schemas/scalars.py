@@ -5,7 +5,8 @@ indexes. A "fault" (`SchemaFault`) is a validation error that is not formatted y
 Kubernetes' cause type, the value, and Kubernetes' message. The message may be a tuple of parts to
 concatenate, in which PATH is a placeholder for the formatted path.
 
-A `ValidationBudget` limits the CPU time of one validation. It counts "steps" of about a microsecond.
+A `ValidationBudget` limits the CPU time of one validation. It counts "steps" of about a microsecond. To
+charge work is to deduct its steps from the budget.
 """
 
 from collections.abc import Iterator
@@ -119,8 +120,8 @@ def _is_multiple(value: float, factor: float) -> bool:
         return value % factor == 0
     # An integer beyond the range of a float cannot be divided. It then counts as no multiple.
     times = value / factor if abs(value) < 1e308 else 1e308
-    # The tolerance is Kubernetes': 0.3 is a multiple of 0.1. Up to EXACT_FLOAT_MAX, a float can represent
-    # every integer.
+    # The tolerance is Kubernetes': 0.3 is a multiple of 0.1. Above EXACT_FLOAT_MAX, a float is too imprecise
+    # to tell whether the quotient is an integer.
     return abs(times) <= EXACT_FLOAT_MAX and abs(times - round(times)) <= 2e-9 * abs(times)
 
 

@@ -28,8 +28,8 @@ class MemberInfo:
     name: str
     # The HOST:PORT addresses at which the other members reach it.
     peer_addresses: Sequence[str] = ()
-    # The address of its Orchestra API, and that of its optional etcd-compatible API ("" if it has none). It
-    # publishes both when it starts.
+    # The address at which it serves Orchestra's API to clients, and that of its optional etcd-compatible API
+    # ("" if it has none). It publishes both when it starts.
     api_address: str = ""
     etcd_address: str = ""
     # Whether it has ever run. If so, it must never start with an empty disk: it would forget its Raft votes.
@@ -53,7 +53,7 @@ class MembershipChange:
 
 
 class MembershipRefused(OrchestraError):
-    """The change was not made."""
+    """The base class of the errors with which a change of the members or of the leader is refused."""
 
 
 class MemberNotFound(MembershipRefused):
@@ -85,7 +85,7 @@ class UnhealthyCluster(MembershipRefused):
 
 
 class ChangeUnderWay(MembershipRefused):
-    """Another change is not finished."""
+    """An earlier membership change is still in progress."""
 
 
 class InvalidMember(MembershipRefused):
@@ -93,7 +93,7 @@ class InvalidMember(MembershipRefused):
 
 
 class CannotLead(MembershipRefused):
-    """The member that is to take over the leadership is unknown, is no voter, or its log is far behind."""
+    """The member that is to become the leader is unknown, is not a voter, or has a log that is far behind."""
 
 
 # The errors by class name. The leader sends these names to other members, so they must not change.

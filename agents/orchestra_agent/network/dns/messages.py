@@ -30,6 +30,7 @@ BADVERS: Final = 16
 _OPT_BYTES = 11
 # The DO flag, in the TTL field of an OPT record.
 _DNSSEC_OK = 0x8000
+# The most bytes in one label, and in a whole name with the dots between its labels.
 _LABEL_MAX = 63
 _NAME_MAX = 253
 # The largest offset that a compression pointer can hold.
@@ -119,8 +120,8 @@ class _Buffer(DNSBuffer):  # type: ignore[misc]
     _labels = 0
 
     def decode_name(self, last: int = -1) -> DNSLabel:
-        # dnslib calls this method recursively for each pointer, and does not detect two pointers that form a
-        # loop.
+        # dnslib calls this method recursively for each compression pointer. It does not detect two pointers
+        # that form a loop, so the depth is limited here.
         self._depth += 1
         if self._depth > _POINTERS_MAX:
             raise MalformedMessage("too many compression pointers")

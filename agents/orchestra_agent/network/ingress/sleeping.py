@@ -30,7 +30,7 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 log = get_logger("agent.proxy")
 
 # HAProxy does not announce the end of a request, so its counters are polled while any Service in `_watched`
-# is awake. The pause is one second, or 100 times the CPU time of the last poll if that is longer.
+# is awake. The pause between two polls is 100 times the CPU time of the last one, but from 1 to 30 seconds.
 _PAUSE_S = 1.0
 _PAUSE_FACTOR = 100
 _PAUSE_S_MAX = 30.0
@@ -41,7 +41,7 @@ class SleepingRoutes:
 
     `waker` sends the master the requests to wake a Service, and the idle times. `catalog` is the node's copy
     of all Services and EndpointSlices. `counters` reads that HAProxy's request counters, or returns None if
-    it is not running. `changed` asks the owner of this object to call `extend_config` again.
+    it is not running. This object calls `changed` when it needs another call of `extend_config`.
     """
 
     def __init__(
@@ -65,7 +65,8 @@ class SleepingRoutes:
         self._last_use = LastUseTracker()
         self._reading = asyncio.Lock()
         self._reader: asyncio.Task[None] | None = None
-        # For each Service, the waker reports the shorter of this idle time and that of its cluster IP.
+        # Connections to a Service's cluster IP are measured elsewhere. The waker reports the shortest idle
+        # time among its sources.
         waker.add_source(self.idle_ms)
 
     def extend_config(
@@ -129,8 +130,8 @@ class SleepingRoutes:
                 log.debug("cannot read the proxy's counters", why=error)
                 return False
             if counters is not None:
-                # After a reload, old HAProxy workers finish their open requests. `counters` has no Service
-                # for these, just the pod addresses that they go to. `record` finds those in `endpoints`.
+                # After a reload, old HAProxy workers finish their open requests. For these, `counters` has
+                # only the pods' addresses. `record` uses `endpoints` to find the Service of each address.
                 keys = set(self._watched.values()) if counters.old_worker_endpoints else set()
                 endpoints = {"/".join(key): self._endpoints(key) for key in keys}
                 self._last_use.record(counters, _with_service_names(self._watched), endpoints, self._now())

@@ -91,7 +91,7 @@ class ContainerPlan:
 class PodPlan:
     """The settings of one pod."""
 
-    # `name_namespace(uid)`, as the kubelet names a pod in messages.
+    # The text by which messages refer to the pod: `name_namespace(uid)`, as in the kubelet.
     title: str
     app_containers: tuple[ContainerPlan, ...]
     init_containers: tuple[ContainerPlan, ...] = ()
@@ -116,8 +116,8 @@ class BackoffPlan:
     reset_ns: int = 600 * NS_PER_SECOND
 
 
-# Orchestra serves Ingresses with a built-in HAProxy, which runs as a static pod and has to recover quickly.
-# These settings replace that pod's back-off and probes. It is probed once a second.
+# Orchestra serves Ingresses with a built-in HAProxy, which runs in static pods and has to recover quickly.
+# These settings replace the back-off and the probes of those pods, which are probed once a second.
 _PROXY_BACKOFF = BackoffPlan(
     initial_ns=NS_PER_SECOND // 10, max_ns=5 * NS_PER_SECOND, reset_ns=10 * NS_PER_SECOND
 )

@@ -50,15 +50,15 @@ class Scanner:
         """Yields each piece of plain text, and the tokens of each action. Raises: TemplateError."""
         text = self._text
         offset = 0
+        # Whether the previous action has ended with `-}}`.
         trims_left = False
         while True:
             opening = _OPEN.search(text, offset)
             plain = text[offset : opening.start() if opening else len(text)]
-            # The previous action has ended with `-}}`.
             if trims_left:
                 plain = plain.lstrip(_SPACE)
-            # The next action starts with `{{-`.
             if opening and opening[1]:
+                # The next action starts with `{{-`.
                 plain = plain.rstrip(_SPACE)
             if plain:
                 yield plain
@@ -97,7 +97,7 @@ def _unexpected_character_message(character: str) -> str:
 
 
 def to_go_bytes(text: str) -> bytes:
-    """Encodes a string as UTF-8, as Go stores it. Surrogates stand for bytes that are not valid UTF-8."""
+    """Encodes a string as UTF-8, as Go stores it. Unlike a `str`, a Go string may hold invalid UTF-8."""
     return text.encode(errors="surrogateescape")
 
 

@@ -61,7 +61,7 @@ class DaemonSetReconciler:
         self._recorder = context.recorder("daemonset-controller")
         # Remembers this controller's writes, so that a reconcile can wait until the informers show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # Has the informers of DaemonSets and pods, and queues a DaemonSet when it or one of its pods changes.
+        # Owns the informers of DaemonSets and pods. It queues a DaemonSet when it or one of its pods changes.
         self._dependents = Dependents(
             context, DAEMON_SET, POD, self.queue, self._writes, is_relevant_pod_change
         )
@@ -145,7 +145,8 @@ class DaemonSetReconciler:
         is_early = backoff.has_ended_early(pod, node, wall_ns)
         if pod.status.phase == "Failed":
             # The time that the pod has run counts towards the delay: after 20 s of a 32 s delay, 12 s remain.
-            # An early failure gets the full delay, because creationTimestamp has only whole seconds.
+            # For a pod that ended early, nothing is subtracted: creationTimestamp has only whole seconds,
+            # which is too coarse for such a short life.
             age_ns = 0 if is_early else wall_ns - ns_of(pod.metadata.creationTimestamp)
             is_replacement_delayed = rollout.count_failure(name, age_ns, cause, now_ns)
         else:
@@ -155,7 +156,7 @@ class DaemonSetReconciler:
             self._recorder.record(daemon.owner, "Warning", backoff.REASON, backoff.message_of(cause))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Creates, replaces and deletes pods, and counts the nodes in the status."""
+        """Creates, replaces and deletes pods, and updates the DaemonSet's status."""
         await self._writes.wait_until_cached(key, *self.informers)
         owner = self._owners.get(*key)
         if owner is None or owner.metadata.HasField("deletionTimestamp"):
@@ -176,7 +177,8 @@ class DaemonSetReconciler:
             node = self._nodes.get(namespace="", name=name)
             rollout.plan(name, node, pods, self._clock.monotonic_ns(), self._clock.wall_ns())
         await self._apply_and_report(owner, rollout)
-        # `rollout.revisions` has the template hashes that pods still use.
+        # Deletes the ControllerRevisions beyond revisionHistoryLimit, except those whose template hashes pods
+        # still use (`rollout.revisions`).
         await self._history.truncate(owner, history, rollout.revisions)
         # The next time at which a plan changes without any event, as when a back-off ends; or None.
         due_ns = rollout.next_change_ns()

@@ -14,10 +14,11 @@ compatibility, such as `life` for `incarnation`.
   lease.
 - `LatencyProbe` and `LatencyEcho` measure round-trip times, to find the member that is best placed to lead.
   `sent_us` is when the probe was sent, in microseconds of the probing member's monotonic clock.
-  `latency_us` says how fast the message's sender could commit as the leader: the time in which a majority
-  answers it, or 0 if unknown. With three voters, that is its round-trip time to the nearer of the other two.
+  `latency_us` says how fast the message's sender could commit as the leader: its round-trip time to a
+  majority, or 0 if unknown. With three voters, that is the round-trip time to the nearer of the other two.
   `slow_write_ms` is the duration of the sender's slowest recent log write if its disk is slow, and else 0.
-- `Busy` says that the sender is alive, but too overloaded to send heartbeats. It has its own RPC.
+- `Busy` says that the sender is alive, but too overloaded to send heartbeats. It is not encoded here, because
+  it is sent in a separate RPC instead of on the stream.
 """
 
 from collections.abc import Sequence

@@ -10,7 +10,7 @@ complete. A "mark" is a snapshot's metadata: its last index and term, and the me
 
 While a write to disk takes long, a second "interim" task does all the work that needs no disk: heartbeats,
 reads, replication, and applying entries that a majority has stored already. So this member's slow disk delays
-a write only if the other members cannot form a majority without it.
+a commit only if the other members cannot form a majority without it.
 """
 
 import asyncio
@@ -159,9 +159,9 @@ class RaftDriver:
     ) -> None:
         """Creates the driver.
 
-        requests: the callers' pending writes (`proposals`), linearizable reads (`reads`) and requests that
-            only the leader can answer (`leader`). It also has the `wakeup` on which the idle loop waits, and
-            the `batcher`, which briefly holds proposals back so that concurrent callers share one write.
+        requests: the callers' pending `proposals`, linearizable `reads`, and requests that only the leader
+            can answer (`leader`). It also has `wakeup`, the event on which the idle loop waits, and the
+            `batcher`, which briefly holds proposals back so that concurrent callers share one write to disk.
         links: the connections to the other members.
         log_io: the thread that writes the log to disk.
         watch: gets each task that the driver starts, and handles the task's failure.
@@ -189,7 +189,7 @@ class RaftDriver:
         self.leader_transferrer = LeaderTransferrer(core, links, self.writer)
         self._trimmer = LogTrimmer(applier.machine.applied_index, settings)
         self._ticker = Ticker(settings.tick_ms / 1000, self._wakeup.wake)
-        # The received messages, and the calls on the core, that wait for the next step of the loop.
+        # The received messages, and the calls on the core, that wait for the next iteration of the loop.
         self._inbox: list[PeerMessage] = []
         self._calls: list[Callable[[], None]] = []
         # The handler for each type of message that is not Raft's own. All others go to `core.step`.
@@ -197,8 +197,7 @@ class RaftDriver:
             Propose: self._forwarder.handle_propose,
             ProposeRefused: lambda refused: self._proposals.resend_soon(refused.sequences, self._loop.time()),
             LeaderRequest: events.on_leader_request,
-            # A peer sends Busy when it is alive but too overloaded to send heartbeats. It postpones
-            # elections.
+            # A peer sends Busy if it is too overloaded for heartbeats. The core then delays elections.
             Busy: lambda busy: core.report_busy(busy.frm, busy.term),
             LeaderResponse: lambda message: requests.leader.handle_response(message.answer),
         }
@@ -228,9 +227,9 @@ class RaftDriver:
                 self._process_input()
             else:
                 if not has_replayed_log:
-                    # The log has just been replayed after startup. A sole voter elects itself only now. That
-                    # writes to disk, so on a full disk it would have blocked the replay, which reads wait
-                    # for.
+                    # The log has just been replayed after startup. A sole voter starts its election only now,
+                    # because an election writes to disk. On a full disk, an earlier election would block the
+                    # replay, and with it all reads.
                     has_replayed_log = True
                     if core.configuration.all_voters == {core.node}:
                         core.campaign()
@@ -265,7 +264,7 @@ class RaftDriver:
         self._wakeup.wake()
 
     def on_link_lost(self, peer: int) -> None:
-        """Handles the closing of the connection to or from a peer, at the next step of the loop."""
+        """Handles the closing of the connection to or from a peer, in the next iteration of the loop."""
         self._calls.append(partial(self._handle_link_lost, peer))
         self._wakeup.wake()
 
@@ -288,7 +287,7 @@ class RaftDriver:
             self._requests.leader.set_leader(peer)
 
     async def call_core(self, function: Callable[[RaftCore], T]) -> T:
-        """Calls `function` with the core between two steps of the loop, and returns its result.
+        """Calls `function` with the core between two iterations of the loop, and returns its result.
 
         An OrchestraError is raised to the caller. Any other exception ends the loop, and so fails the member.
         """
@@ -349,6 +348,7 @@ class RaftDriver:
         if self.core.role is not RaftRole.LEADER:
             # A follower forwards at once, because the leader does the batching.
             batcher.end_wait()
+        # `len(proposals)` and `waiting_bytes` count all proposals that are not applied yet, sent or unsent.
         elif batcher.should_wait(proposals.unsent_count, len(proposals), proposals.waiting_bytes):
             return
         self._forwarder.send_unsent()
@@ -395,7 +395,7 @@ class RaftDriver:
     async def _finish(self, ready: Ready) -> None:
         """Does the part of a Ready that follows its write to disk."""
         self._links.send(ready.send_after_sync)
-        # The more writes are pending at once, the more proposals the batcher collects for one write to disk.
+        # The more proposals are pending at once, the more of them the batcher collects for one write to disk.
         self._requests.batcher.record_callers(len(self._proposals))
         await self._apply(ready)
         self.core.advance(ready)
@@ -423,7 +423,7 @@ class RaftDriver:
         self._has_joined = self._has_joined or self.core.node in ready.install.configuration.all_members
         self._reads.set_applied_index(ready.install.index)
         self._events.on_snapshot_installed(ready.install)
-        # Frees the old machine in steps, because freeing it at once would block the event loop.
+        # Frees the old machine piece by piece, because freeing it at once would block the event loop.
         for _ in old.dismantle():
             await yield_if_due()
         return ready
@@ -451,6 +451,7 @@ class RaftDriver:
         """Answers reads, provides snapshots for followers, and drops old entries from memory."""
         if ready.reads:
             self._reads.handle_answers(ready.reads, self._applier.machine.applied_index)
+        # `snapshots_wanted` has the IDs of the followers that need a snapshot to catch up.
         for node in ready.snapshots_wanted:
             mark, machine = self.applied_state()
             self.core.offer_snapshot(node, mark, snapshot(machine))
@@ -467,6 +468,7 @@ class RaftDriver:
         core = self.core
         if core.configuration.all_members == {core.node}:
             return None
+        # `progress()` has an item for each follower, and is empty unless this member is the leader.
         return min((each.match for each in core.progress()), default=core.applied)
 
     def _catch_up_state(self) -> tuple[int, int]:

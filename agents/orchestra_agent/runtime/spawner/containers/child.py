@@ -34,6 +34,7 @@ from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamesp
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_others
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
@@ -59,7 +60,7 @@ def _reset_signals() -> None:
 
 
 def _use_own_null(*, as_pipe: bool) -> None:
-    """Replaces the node's /dev/null as stdin, because a container's root could chmod it via /proc/self/fd/0.
+    """Replaces the node's /dev/null as stdin, because uid 0 in a container could chmod it via /proc/self/fd.
 
     Stdin becomes the container's own /dev/null. With `as_pipe`, or if that file is unusable, it becomes an
     empty pipe, which is what containerd gives to the commands of `kubectl exec`.
@@ -103,8 +104,8 @@ def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
 def begin(node: NodeRootfs | None, config: ProcessConfig) -> None:
     """Takes the first steps, which do not depend on the pod, so that a preforked process can take them early.
 
-    `node` is as for `run`, but None if this process builds no root file system. Of `config`, only the keys
-    `base` (whether the container has an image) and `security` are read. Raises: OSError.
+    `node` is as for `run`, but None if this process builds no root file system. Of `config`, only `security`
+    and `base` (the source of the root file system, such as "image" or "node") are read. Raises: OSError.
     """
     _reset_signals()
     os.setsid()
@@ -138,7 +139,7 @@ def run(
     #   as plain processes, without Linux namespaces.
     # mount_namespace: for a command, a descriptor of the running container's mount namespace; otherwise -1.
     # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
-    # begin: is called first. A preforked process has called the default already, and passes another function.
+    # begin: is called first. A preforked process passes its own, because it has already called the default.
     # users: the pod's user namespace, if it has one and this process is not in it yet.
     # The current step, which a failure's report names.
     step = "prepare"
@@ -179,7 +180,7 @@ def run(
             syscalls.setns(mount_namespace, syscalls.CLONE_NEWNS)
         elif new_root_base is not None:
             rootfs.enter(new_root_base, volumes)
-        # If set, this process creates its terminal itself, in the container's /dev/pts.
+        # Set for a container with an image and `tty: true`. Its terminal is created in its own /dev/pts.
         if config["own_terminal"]:
             step = "terminal"
             streams.use_own_terminal()
@@ -208,7 +209,7 @@ def run(
             step = "user namespace"
             users.enter(config, has_made_root=new_root_base is not None)
             step = "working directory"
-        # On NFS, root may be denied a directory that the container's user can enter.
+        # On NFS, the user root may be denied a directory that the container's user can enter.
         is_entered = _enter_directory(directory, may_be_denied=True)
         _raise_open_files_limit()
         # Without security settings, the container keeps the agent's own user and privileges.

@@ -4,13 +4,14 @@
 
 This code runs in the spawner, the process that starts containers for the agent (the node's daemon).
 
-NODE is the node's tag (a random number), POD is a uid, and RUN numbers a container's restarts. cgroup v2 has
-one hierarchy; v1 has one for each controller, with the same names in all. Because the node's cgroup is below
-the agent's, the agent's limits apply to pods too.
+NODE is the "node tag", a random number that identifies the node. POD is the pod's metadata.uid, and RUN
+numbers a container's restarts. cgroup v2 has one hierarchy; v1 has one for each controller, with the same
+names in all. Because the node's cgroup is below the agent's, the agent's limits apply to pods too.
 
-In v2, a cgroup that has processes cannot have children with limits. So the agent's processes first move into
-a new child, a sibling of the node's cgroup. If that fails, or if the agent runs as root in a cgroup that
-systemd has not delegated, the node's cgroup is created at the top of the hierarchy instead.
+In v2, a cgroup that has processes cannot have children with limits. So all processes in the agent's cgroup
+first move into a new child cgroup, `orchestra`, and `orchestra-NODE` is created next to it. If that fails, or
+if the agent runs as root in a cgroup that systemd has not delegated, the node's cgroup is created at the top
+of the hierarchy instead.
 
 `cgroupfs` reads and writes the cgroups' files. Its `make` creates a cgroup and any missing parents, and its
 CONTROLLERS are those of v1 in which every container gets a cgroup. `device_rules` restricts a cgroup to a
@@ -31,7 +32,7 @@ from orchestra_agent.runtime.spawner.control_groups.cgroup_view import Hierarchi
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
 
-# This replaces `typing.TYPE_CHECKING`, so that the spawner's process stays small.
+# This replaces `typing.TYPE_CHECKING`, because importing `typing` would cost the spawner memory.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
@@ -178,12 +179,12 @@ class Cgroups(Serializable):
             return
 
     def find_other_hierarchies(self, node_tag: int) -> None:
-        """Finds the hierarchies that enforce no limits.
+        """Finds the hierarchies that Orchestra does not use for CPU, memory and process limits.
 
-        `deny_devices` needs the devices controller of v1. The others are needed to mount /sys/fs/cgroup in
-        containers.
+        One of them, the devices controller of v1, is needed by `deny_devices`. The others are needed to mount
+        /sys/fs/cgroup in containers.
         """
-        # With `every`, the result has all hierarchies, including those that enforce no limits.
+        # With `every`, the result also has the hierarchies that are not in `cgroupfs.CONTROLLERS`.
         own = cgroupfs.own_groups("/proc/self", every=True)
         self.hierarchies.find(agent_groups=own, node_groups=self._node_groups, name=node_group(node_tag))
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:
@@ -298,8 +299,8 @@ class Cgroups(Serializable):
                 # A pod must not escape its limit by swapping. The node's cgroup may swap.
                 cgroupfs.write_if_exists(f"{path}/memory.swap.max", "0" if limit else "max")
             if "/" in group:
-                # Only the group of a container has a "/". This makes the OOM killer end the whole container,
-                # because half of one rarely works.
+                # Only the group of a container has a "/". This makes the OOM killer kill all of its
+                # processes, because a container rarely keeps working after it has lost some.
                 cgroupfs.write_if_exists(f"{path}/memory.oom.group", "1")
             return
         with_swap = f"{path}/memory.memsw.limit_in_bytes"
@@ -312,8 +313,8 @@ class Cgroups(Serializable):
 
     def join_files(self, group: str) -> list[str]:
         """Returns the files through which a process joins the cgroup (see `join`)."""
-        # In v1, moving a whole process waits for every CPU, which takes milliseconds. Moving one thread,
-        # through `tasks`, does not.
+        # In v1, moving a whole process makes the kernel synchronize with all CPUs, which takes milliseconds.
+        # Moving one thread, through `tasks`, does not.
         name = "cgroup.procs" if self.version == 2 else "tasks"
         groups = [f"{node}/{group}" for node in self._node_groups.values()]
         files = (f"{path}/{name}" for path in (*groups, self.devices_group(group)) if path)
@@ -334,8 +335,8 @@ class Cgroups(Serializable):
     def fork(self, group: str) -> tuple[int, list[str]]:
         """Forks. Returns the pid (0 in the child), and the files that the child still has to pass to `join`.
 
-        With clone3 the child starts in its cgroup v2. Moving it there later would wait for every CPU, which
-        takes 10 ms or more. Raises: OSError.
+        With clone3 the child starts in its cgroup v2. To move it there later, the kernel would have to
+        synchronize with all CPUs, which takes 10 ms or more. Raises: OSError.
         """
         if self.can_fork_into:
             with contextlib.suppress(OSError):

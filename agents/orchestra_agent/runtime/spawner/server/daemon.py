@@ -3,7 +3,7 @@
 It handles the requests of the node agent (Orchestra's kubelet), which `protocol` documents. `Forker` creates
 sandboxes and processes, and `ProcessSupervisor` watches the processes until they have ended. The spawner
 outlives the agent, so it also holds what must survive a restart of the agent: the pods' checkpoints,
-listening sockets, and the time at which the node's lease expires (see `lease`).
+listening sockets, and the time at which the node's lease expires.
 
 `_supervisor.limit_memory` enforces a memory limit on nodes where no cgroup does. A process has a
 `parent_container` if it is a command that was executed in a container. Its `wait_status` is None until it has
@@ -85,8 +85,8 @@ class Spawner(state.Serializable):
         # Decides when to prepare for the next container, by forking a process and creating namespaces in
         # advance, and when to free memory instead.
         self._standby = Standby()
-        # The spawner's mount namespace has a copy of each of the node's mounts. When the node unmounts a file
-        # system, this object unmounts the copy.
+        # The spawner's mount namespace has a copy of each of the host's mounts. When a file system is
+        # unmounted on the host, this object unmounts the copy.
         self._stale_mounts = StaleMounts(self._poller)
         self._supervisor = ProcessSupervisor(
             self._poller,
@@ -95,7 +95,7 @@ class Spawner(state.Serializable):
             on_start=self._standby.expect_more,
             on_end=self._close_sandbox_if_empty,
         )
-        # File descriptors that are not passed on at an upgrade.
+        # The file descriptors of the event loop in `run`, which are not passed on at an upgrade.
         self._own_fds: set[int] = set()
         # By the pod's uid.
         self._sandboxes: dict[str, Sandbox] = {}
@@ -103,7 +103,8 @@ class Spawner(state.Serializable):
         self._checkpoints: dict[str, str] = {}
         # By pod, the id of a `close` request that waits for the pod's containers to end.
         self._closing: dict[str, int | None] = {}
-        # When the node's lease expires, by CLOCK_BOOTTIME.
+        # When the node's lease expires, by CLOCK_BOOTTIME. A sandbox's `lease_over` is set once that has
+        # caused its pod to be killed.
         self._lease_ns = 0
         # If the agent dies, the spawner tells the control plane in a gRPC call that the containers still run.
         # The control plane then does not replace the pods. `due` is the time to make that call, or 0.
@@ -190,7 +191,7 @@ class Spawner(state.Serializable):
             return
         disconnected_s = now - self._agent.disconnected_at
         if self._node_port_sockets and disconnected_s >= node_port_sockets.HOLD_S:
-            node_port_sockets.close_others(self._node_port_sockets, ())
+            node_port_sockets.close_others(self._node_port_sockets, names=())
         if 0 <= self._current_linger_s() <= disconnected_s or (
             self._got_sigterm and self._supervisor.all_ended
         ):
@@ -213,7 +214,7 @@ class Spawner(state.Serializable):
         return self._linger_s
 
     def _on_agent_disconnect(self) -> None:
-        # Ends the interactive commands, whose streams the agent had.
+        # Ends the interactive commands, because their stdin and stdout were connected to the agent.
         self._supervisor.hang_up_all()
         if not self._supervisor.is_stopping and not self._supervisor.all_ended:
             self._death_notice.schedule()
@@ -395,42 +396,44 @@ class Spawner(state.Serializable):
         return {"ok": True, "given": [fd]}
 
     def _do_keep_listening(self, request: protocol.KeepListeningRequest) -> protocol.Reply:
+        """Closes all NodePort sockets except those whose addresses are in "places"."""
         names = [node_port_sockets.name_of(host, port) for host, port in request["places"]]
         node_port_sockets.close_others(self._node_port_sockets, names)
         return {"ok": True}
 
     def _do_list(self, request: protocol.ListOptions) -> protocol.ListReply:
         """Returns everything that an agent needs in order to take over from an earlier one."""
-        node = self._forker.node_rootfs
+        # The directories and mounts from which containers' root file systems are built.
+        node_rootfs = self._forker.node_rootfs
         cgroups = self._forker.cgroups
         processes = self._supervisor.processes.values()
-        # "agent" is the path /proc/PID of the agent, whose mountinfo file shows the node's unmounts.
-        if node is not None and request["agent"]:
+        # "agent" is the path /proc/PID of the agent, whose mountinfo file shows the host's unmounts.
+        if node_rootfs is not None and request["agent"]:
             # `preforked` has the processes that were forked in advance, whose mounts can become stale too.
-            self._stale_mounts.follow(request["agent"], node, self._forker.preforked)
+            self._stale_mounts.follow(request["agent"], node_rootfs, self._forker.preforked)
         # Why pods cannot have user namespaces, or "". "try_users" asks the spawner to test whether they can.
-        why_no_users = "this node's agent has no namespaces"
-        if node is not None and request["try_users"]:
-            why_no_users = why_unavailable(node.directory, node.data_directory)
+        why_no_user_namespaces = "this node's agent has no namespaces"
+        if node_rootfs is not None and request["try_users"]:
+            why_no_user_namespaces = why_unavailable(node_rootfs.directory, node_rootfs.data_directory)
         return {
             "ok": True,
             "isolated": self.is_isolated,
-            # Older spawners lack the next three features. "confines": hiding the node's files from a pod
-            # that is subject to a Pod Security level. Then AppArmor profiles, and mount propagation.
+            # The next three keys announce features that older spawners lack: hiding the node's files from a
+            # pod that is subject to a Pod Security level, AppArmor profiles, and mount propagation.
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
-            "why_no_users": why_no_users,
+            "why_no_users": why_no_user_namespaces,
             # Why containers get a read-only root file system instead of a writable overlayfs, or "".
-            "read_only": node.why_no_overlay if node is not None else "",
+            "read_only": node_rootfs.why_no_overlay if node_rootfs is not None else "",
             # Whether an image may have several layers. `image_options` is "" if overlayfs cannot mount them.
-            "stacks_layers": node is not None and bool(node.image_options),
+            "stacks_layers": node_rootfs is not None and bool(node_rootfs.image_options),
             # The version of cgroups, why cgroups or controllers are missing, and which controllers.
             "groups": cgroups.version,
             "groups_missing": cgroups.missing,
             "groups_lacking": cgroups.missing_controllers,
             # Through these the agent reaches pods' volumes, which are mounted in the spawner's namespace.
-            "given": [os.open(path, os.O_PATH) for path in ("/", "/proc/self/ns/mnt") if node is not None],
+            "given": [os.open(path, os.O_PATH) for path in ("/", "/proc/self/ns/mnt") if self.is_isolated],
             "pods": list(self._sandboxes),
             "records": self._checkpoints,
             "lease_ns": self._lease_ns,
@@ -447,10 +450,12 @@ class Spawner(state.Serializable):
 
         Raises: OSError, TypeError.
         """
+        # Kills the processes that were forked in advance, and closes the namespaces created in advance.
         self._forker.undo_preparation()
         self._stale_mounts.close()
         try:
-            reexec.reexec(request["program"], state.pack(self), self._own_fds | self._agent.descriptors())
+            fds_not_inherited = self._own_fds | self._agent.descriptors()
+            reexec.reexec(request["program"], state.pack(self), fds_not_inherited)
         finally:
             # Only reached if the upgrade has failed. Restart the helper process that kills the containers if
             # the spawner dies, because `undo_preparation` has ended it.

@@ -9,9 +9,9 @@ Kubernetes lacks keep brief measurements from adding more pods than a lasting lo
 
 The history has these time series. `numbers_within` returns a series' values of the last so many seconds.
 
-- `lows`: earlier recommendations. Only their minimum over a recent period is used.
-- `lasting_lows`: like `lows`, but without the decreases that were computed while `may_be_low` was true (see
-  `apply_behavior`). The stabilization window for scaling up uses its minimum, and so ignores short pauses.
+- `lows`: earlier recommendations. Their recent minimum shows whether a high load has lasted without a break.
+- `lasting_lows`: like `lows`, but it omits a drop in the recommendation if the measurements may have missed
+  some load (`may_be_low`). The stabilization window for scaling up uses its minimum, so it ignores pauses.
 - `highs`: earlier recommendations, each reduced to what the limits on scaling up allowed at the time. The
   stabilization window for scaling down uses its maximum.
 - `sustained`: what the earlier recommendations would have been without spikes.
@@ -85,7 +85,7 @@ def apply_behavior(
         now_ns: the monotonic time.
         current: the target's current replicas.
         wanted: the recommendation. Each metric calls for a number of replicas, and this is the highest.
-        sustained: the recommendation without spikes, computed as if each briefly measured pod were idle.
+        sustained: the recommendation without spikes, as if each pod with a brief measurement used no CPU.
         steady: the highest number of replicas that any metric without brief measurements calls for, or 0.
             Unlike `sustained`, it leaves out whole metrics instead of single pods.
         floor: the fewest replicas that are safe, given that some measurements are missing or outdated.
