@@ -4,7 +4,7 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
 
     volumes/<volume>              a volume that is deleted with the pod, such as an emptyDir
     links/<volume>                a symlink to a volume that outlives the pod
-    used/<persistent volume>      an empty marker, from which a restarted agent learns what the pod uses
+    used/<persistent volume>      an empty file that tells a restarted agent that the pod uses this volume
     secrets/<volume>              a volume with Secrets; on a tmpfs if the agent is allowed to mount one
     account/                      the ServiceAccount's token and files, unless they are in the spawner's tmpfs
     user-ids                      the first host uid of the pod's user namespace, if it has one

@@ -73,7 +73,7 @@ class MetricsService:
         # By UID, the name, namespace and labels of each running pod, as an encoded PodUsage. Keeping the
         # decoded pods would take too much memory.
         running: dict[str, bytes] = {}
-        hosts: set[str] = set()
+        node_names: set[str] = set()
         async for pod in _decoded(POD, pods):
             if pod.status.phase == "Running":
                 metadata = pod.metadata
@@ -81,8 +81,8 @@ class MetricsService:
                     namespace=metadata.namespace, name=metadata.name, labels=metadata.labels
                 )
                 running[metadata.uid] = named.SerializeToString()
-                hosts.add(pod.spec.nodeName)
-        nodes = sorted(hosts)
+                node_names.add(pod.spec.nodeName)
+        nodes = sorted(node_names)
         sessions = {node: session for node in nodes if (session := hub.session(node)) is not None}
         reports = []
         for batch in batches(sessions.values(), _CONCURRENT_QUERIES_MAX):
@@ -117,9 +117,9 @@ class MetricsService:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         # This raises Unavailable if the agent is not connected.
         session = session_of_node(hub, node)
-        # HEALTH asks only whether the agent is connected, which was just checked. READINGS is not for
-        # clients: an agent reports each reading only once, and the leader needs all of them for its history
-        # of the pods' usage. Both get an empty response, as does an unknown value.
+        # HEALTH asks only whether the agent is connected, which was just checked. READINGS asks what each pod
+        # has used since the previous such request. A client must not ask that, or the leader's history of the
+        # pods' usage would miss that period. Both get an empty response, as does an unknown value.
         if (
             request.detail in (metrics.HEALTH, metrics.READINGS)
             or request.detail not in metrics.Detail.values()

@@ -37,7 +37,7 @@ class DaemonConfiguration(Generic[T]):
         # "v" is the flag -v, the log level.
         self._reloadable = {"v", *reloadable}
         self._effective = sources.read()
-        # The verbosity is 0 for warnings, 1 for info and 2 for debug. A daemon logs info even with -v 0.
+        # `configure` takes 0 for warnings, 1 for info and 2 for debug. So a daemon logs info even with -v 0.
         logging.configure(self.options.v + 1)
         for warning in sources.warnings:
             log.warning(warning)

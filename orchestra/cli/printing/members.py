@@ -14,7 +14,7 @@ from orchestra.pb import api_v1_pb2 as api
 COLUMNS = ("ID", "NAME", "STATUS", "ROLE", "PEER", "API", "ETCD")
 WIDE_COLUMNS = (*COLUMNS, "PROBLEM")
 NONE = "<none>"
-# A value of `ClusterMember.reason`, the code of a member's problem. Other codes are printed as they are.
+# The `reason` of a member that does not answer.
 UNREACHABLE = "Unreachable"
 
 

@@ -140,9 +140,9 @@ class NodeAutoscaler:
         self._unneeded_since_ns: dict[str, int] = {}
         # By uid of a pod or node: the message of its last explanatory Event, so that it is not repeated.
         self._last_messages: dict[str, str] = {}
-        # The uids of the nodes for which the Event LabelsIgnored has been recorded.
-        self._unlabeled: set[str] = set()
-        # How many plans have been made.
+        # The uids of the nodes that lack restricted labels of their shape, and have had an Event about that.
+        self._warned_about_labels: set[str] = set()
+        # How many plans have been made. The planner uses it to examine different nodes each time.
         self._plan_count = 0
         # How many more rounds must run even if nothing changes. In a large cluster, each plan checks only
         # some of the nodes for removal, so it takes several rounds to check them all.
@@ -219,7 +219,7 @@ class NodeAutoscaler:
 
         Even a write that has raised an error, such as a timeout, may have been committed.
         """
-        # This raises Unavailable if another master has become the leader.
+        # An empty write, on the condition that this master still leads. Otherwise it raises Unavailable.
         await self._objects.check_guards()
         for kind in (CONFIG_MAP, *_WATCHED_KINDS):
             await self._informer_of(kind).wait_revision(self._objects.store.revision)
@@ -247,9 +247,9 @@ class NodeAutoscaler:
             changed.data[shape.name] = record.to_json()
             self._config_map = await self._objects.update(changed)
 
-    async def _record_failure(self, shape: NodeShape, lost_nodes: int, problem: str) -> None:
-        """Records a failure of the provider, and stops expecting `lost_nodes` of the ordered nodes."""
-        record = self._record_of(shape).with_failure(lost_nodes, problem, self._now())
+    async def _record_failure(self, shape: NodeShape, undelivered: int, problem: str) -> None:
+        """Records a failure of the provider, and subtracts `undelivered` nodes from the open order."""
+        record = self._record_of(shape).with_failure(undelivered, problem, self._now())
         await self._write_record(shape, record)
         assert self._config_map is not None
         self._recorder.record(self._config_map, "Warning", "ProviderFailed", f"Shape {shape.name}: {problem}")
@@ -257,15 +257,15 @@ class NodeAutoscaler:
     async def _apply_shapes(self) -> None:
         """Adds to each node the labels and taints of its shape that it lacks."""
         shapes = {shape.name: shape for shape in self._provider.shapes if shape.labels or shape.taints}
-        unlabeled = set()
+        lacking_labels = set()
         nodes = self._informer_of(NODE).list() if shapes else []
         async for node in iterate_time_sliced(nodes):
             shape = shapes.get(shape_name(node))
             if shape is None:
                 continue
             if missing := shape.missing_restricted_labels(node):
-                unlabeled.add(node.metadata.uid)
-                self._report_unlabeled(node, missing)
+                lacking_labels.add(node.metadata.uid)
+                self._warn_about_labels(node, missing)
             changed = copy_of(node)
             if shape.apply_to(changed):
                 try:
@@ -276,12 +276,12 @@ class NodeAutoscaler:
                         raise
                     # An admission webhook that rejects one node must not block the rest of the round.
                     log.warning("cannot add the labels and taints of its shape to a node", why=error)
-        self._unlabeled = unlabeled
+        self._warned_about_labels = lacking_labels
 
-    def _report_unlabeled(self, node: core.Node, labels: Mapping[str, str]) -> None:
-        if node.metadata.uid in self._unlabeled:
+    def _warn_about_labels(self, node: core.Node, labels: Mapping[str, str]) -> None:
+        if node.metadata.uid in self._warned_about_labels:
             return
-        self._unlabeled.add(node.metadata.uid)
+        self._warned_about_labels.add(node.metadata.uid)
         pairs = " ".join(f"{key}={value}" for key, value in sorted(labels.items()))
         command = f"orchestra label node {node.metadata.name} {pairs}"
         message = f"A shape gives a node no restricted labels: have the provider run `{command}`"
@@ -394,7 +394,8 @@ class NodeAutoscaler:
                 self._recorder.record(
                     node, event_type, "ScaleDown", f"The node is drained for removal: {why}"
                 )
-        # These are the Nodes whose machines the provider has removed.
+        # These are the Nodes whose machines the provider has removed. With `unchanged`, the delete requires
+        # the resourceVersion that the plan saw. `unless_gone` ignores NotFound and a failed precondition.
         for name in plan.delete:
             options = delete_options(self._planned_nodes[name], unchanged=True)
             await unless_gone(self._objects.delete(NODE, "", name, options))

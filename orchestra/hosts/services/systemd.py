@@ -29,7 +29,7 @@ def status_of(unit: Mapping[str, str]) -> ServiceStatus:
     restarts = int(unit.get("NRestarts", 0))
     if state in ("active", "reloading"):
         restarts_remark = f"restarts: {restarts}" if restarts else ""
-        # The text is "running as process PID", followed by the other two arguments.
+        # The text is, for example, "running as process 42, <StatusText>, restarts: 3".
         return running_status(int(unit["MainPID"]), unit["StatusText"], restarts_remark)
     if "auto-restart" in unit["SubState"]:
         return ServiceStatus(0, f"about to start again: it has ended ({unit['Result']})")

@@ -90,8 +90,8 @@ def link_findings(views: Views) -> Iterator[Finding]:
 def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
     """Yields a finding for each running master that some nodes cannot reach.
 
-    A `Detour` is about one node: `unreached` has the masters that the node cannot connect to. If the leader
-    is among them, `relay` is another master that forwards the node's messages to the leader.
+    A `Detour` is about one node: `unreached` has the API addresses of the masters that it cannot connect to.
+    If the leader is among them, `relay` is another master that forwards the node's messages to the leader.
     """
     # Both are keyed by the API address of the unreachable master.
     nodes: defaultdict[str, list[str]] = defaultdict(list)

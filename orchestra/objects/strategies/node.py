@@ -4,7 +4,7 @@ A Node is a machine of the cluster. It is registered by its agent, which is Orch
 kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation in `errors.lenient` is an error in the Kubernetes REST API, but only a warning in Orchestra's own
-gRPC API. Orchestra 0.4.0 did not check these rules, and manifests written for it must keep working.
+gRPC API. It is for rules that Orchestra 0.4.0 did not check, so that older manifests keep working.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -283,13 +283,13 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
     out.field("Non-terminated Pods", f"({len(pods)} in total)")
     rows = []
     for pod in sorted(pods, key=lambda pod: (pod.metadata.namespace, pod.metadata.name)):
-        shares = [
+        cells = [
             _amount_with_percent(_pod_quantity(pod, name, section), _amount(allocatable, name))
             for name in ("cpu", "memory")
             for section in _SECTIONS
         ]
         created = time_since(pod.metadata.creationTimestamp, out.now_ns)
-        rows.append((pod.metadata.namespace, pod.metadata.name, "", *shares, created))
+        rows.append((pod.metadata.namespace, pod.metadata.name, "", *cells, created))
     # The empty column reproduces the layout of `kubectl describe`.
     out.table(
         ("Namespace", "Name", "", "CPU Requests", "CPU Limits", "Memory Requests", "Memory Limits", "Age"),
@@ -299,13 +299,13 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
     out.line("(Total limits may be over 100 percent, i.e., overcommitted.)", level=1)
     totals = []
     for name in (*_RESOURCES, *sorted(filter(is_extended, allocatable))):
-        shares = [
+        cells = [
             _amount_with_percent(
                 _sum(_pod_quantity(pod, name, section) for pod in pods), _amount(allocatable, name)
             )
             for section in _SECTIONS
         ]
-        totals.append((name, *shares))
+        totals.append((name, *cells))
     out.table(("Resource", "Requests", "Limits"), totals)
 
 

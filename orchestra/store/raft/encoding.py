@@ -10,10 +10,12 @@ The fields are copied one to one, and `model.py` explains each of them. These ar
 - `outgoing` has the old voters during a membership change (joint consensus).
 - `context` has the members' names and addresses, as bytes that Raft does not interpret.
 - `hint_index` and `hint_term` tell the leader where to try next after a refused AppendRequest.
-- `round` is a counter in heartbeats. A linearizable read waits until a majority has echoed a new value.
+- `round` is a counter that followers echo from heartbeats. For a linearizable read the leader increments it.
+  Once a majority has echoed the new value, the leader knows that it still led when the read began.
 - `HeartbeatResponse.received` is the index of the follower's last entry that matches the leader's log. It is
-  set only while that entry is not on disk yet, so that the leader keeps sending despite a slow disk.
+  set only while that entry is not on disk yet, so that a slow disk does not hold up the next entries.
 - `SnapshotResponse.received` is the number of the snapshot's chunks that the follower has written to disk.
+- `SnapshotResponse.refused` means that the follower has discarded the chunks, because its disk is full.
 - `stalled` means that the follower's disk is full or hangs.
 - `cold` means that the API server, which runs in the same process as the follower, is still loading its
   caches. That makes the follower a poor target for a leadership transfer.

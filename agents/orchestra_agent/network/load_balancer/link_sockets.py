@@ -69,7 +69,7 @@ class LinkSockets:
         self._link_tag = link.ifindex.to_bytes(4)
         # The sockets that join IPv6 multicast groups, by address prefix. The kernel limits the groups of one
         # socket, so each handles only the up to 256 addresses of one prefix.
-        self._members: dict[bytes, socket.socket] = {}
+        self._group_sockets: dict[bytes, socket.socket] = {}
         # The IPv6 addresses whose groups have been joined.
         self._joined: Blocks = {}
 
@@ -77,8 +77,8 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
-            # An agent that holds no address advertises only to test whether other machines still receive
-            # frames, and then sends the placeholder PING_BLOCKS. Siblings need no copy of that.
+            # An agent that holds no address advertises only to give a holder on another machine a frame to
+            # receive, as a test. It then sends the placeholder PING_BLOCKS, of which siblings need no copy.
             lists_addresses = advertisement.blocks != PING_BLOCKS
             if lists_addresses:
                 self.send(
@@ -117,7 +117,7 @@ class LinkSockets:
                     yield query
 
     def packets_received(self) -> int:
-        """Returns how many packets the interface has received, from the kernel's counter."""
+        """Returns the kernel's count of packets received. An increase shows that the link still works."""
         # A struct if_stats_msg: the interface, and a mask of the statistics to return.
         request = struct.pack("=4xII", self._link.ifindex, 1 << (_IFLA_STATS_LINK_64 - 1))
         counters = decode_attributes(self._netlink.request(_RTM_GETSTATS, request)[0], len(request))
@@ -130,23 +130,23 @@ class LinkSockets:
         Switches and the network card then pass on the solicitations for just these addresses.
         """
         wanted = {prefix: bits for prefix, bits in addresses.items() if len(prefix) == _IPV6_PREFIX_BYTES}
-        for prefix in wanted.keys() - self._members.keys():
-            self._members[prefix] = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+        for prefix in wanted.keys() - self._group_sockets.keys():
+            self._group_sockets[prefix] = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
         for option, changed in (
             (socket.IPV6_LEAVE_GROUP, difference(self._joined, wanted)),
             (socket.IPV6_JOIN_GROUP, difference(wanted, self._joined)),
         ):
             for address in addresses_in(changed):
                 request = arp_ndp.solicited_node_group(address) + struct.pack("=I", self._link.ifindex)
-                self._members[address[:-1]].setsockopt(socket.IPPROTO_IPV6, option, request)
-        for prefix in self._members.keys() - wanted.keys():
-            self._members.pop(prefix).close()
+                self._group_sockets[address[:-1]].setsockopt(socket.IPPROTO_IPV6, option, request)
+        for prefix in self._group_sockets.keys() - wanted.keys():
+            self._group_sockets.pop(prefix).close()
         self._joined = wanted
 
     def close(self) -> None:
         """Closes all sockets. The kernel takes some milliseconds for each."""
-        for member in self._members.values():
-            member.close()
+        for group_socket in self._group_sockets.values():
+            group_socket.close()
         self._stack.close()
 
 

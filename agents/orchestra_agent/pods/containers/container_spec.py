@@ -122,9 +122,9 @@ def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_i
             f"the container needs the id {highest_id}, and /etc/subuid and /etc/subgid give this node's "
             f"agent only those up to {id_count - 1}"
         )
-    # A container may need the agent's supplementary groups, such as `video`, to open devices or the node's
-    # files. Their gids do not exist in the agent's user namespace, so setgroups(2) would reject them. With
-    # `keeps_groups` the container inherits them from the agent instead.
+    # A container may need the agent's supplementary groups, such as `video`, to open the node's files or the
+    # devices that are added to its /dev. Their gids do not exist in the agent's user namespace, so
+    # setgroups(2) would reject them. With `keeps_groups` the container inherits them from the agent instead.
     needs_agent_groups = (security.devices and not security.groups) or (
         not of_image and security.user is None
     )
@@ -155,11 +155,12 @@ def container_spec(
     security = _security(pod, container, config.user, of_image=root.base == "image")
     check_devices_and_seccomp(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
-    if node.kept_image_variables and ports is not None and node.pod_address != node.address:
+    keeps_image_variables = bool(node.kept_image_variables)
+    if keeps_image_variables and ports is not None and node.pod_address != node.address:
         # The pod has its own IP address, so add a default for HOST, which the image's own HOST overrides.
-        # It is the wildcard address, so that a server that binds to $HOST also listens on localhost. If the
-        # word HOST occurs in the container's command, args or env values, as in `--advertise=$(HOST)`, it is
-        # the pod's address instead, because other pods may be told to connect to it.
+        # It is the wildcard address, so that a server that binds to $HOST also listens on localhost. But if
+        # the container's command, args or env values mention HOST, as in `--advertise=$(HOST)`, it is the
+        # pod's address, because other pods may be told to connect to it.
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
         node = replace(node, base=variables, kept_image_variables=variables)
     # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.

@@ -38,7 +38,8 @@ _RETRY_S = 5.0
 class PodResizer:
     """Allocates and applies the resources in one pod's manifest, once the node has room for them.
 
-    state: the node's record of the pod and its containers, which also has the progress of a resize.
+    state: the node's record of the pod and its containers, which also has the progress of a resize. Its
+        `resize_condition` is the pod's condition PodResizePending as (type, reason, message), or None.
     context: what the workers of all pods share, such as the container runtime and the node agent's settings.
     send: delivers an event to the pod's state machine.
     spawn: runs a coroutine as a background task of the pod's worker.
@@ -95,7 +96,6 @@ class PodResizer:
             # Without this return there would be an endless loop: `sync` reports this pod's status, and each
             # report of a finished pod calls `retry_if_deferred` on all pods, including this one.
             return
-        # The pod's condition PodResizePending is stored as (type, reason, message).
         if self._state.resize_condition is not None and self._state.resize_condition[1] == "Deferred":
             self._spawn(self.sync())
 
@@ -125,7 +125,9 @@ class PodResizer:
             condition = (resize.PENDING, refusal.reason, refusal.message)
             if state.resize_condition != condition:
                 state.resize_condition = condition
-                self._context.record(pod, "Warning", f"Resize{refusal.reason}", refusal.message)
+                self._context.record(
+                    pod, event_type="Warning", reason=f"Resize{refusal.reason}", message=refusal.message
+                )
             return
         resize.allocate(state, pod)
         state.resize_condition = None
@@ -149,7 +151,7 @@ class PodResizer:
             raise
         except RuntimeFailure as error:
             state.resize_error = str(error)
-            self.close()
+            self.close()  # Cancels an earlier retry.
             self._retry = asyncio.get_running_loop().call_later(_RETRY_S, lambda: self._spawn(self.sync()))
             return
         state.resize_error = ""

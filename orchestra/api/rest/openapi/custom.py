@@ -40,7 +40,7 @@ class SchemaConverter:
     object_fields: the schemas of apiVersion, kind and metadata.
     encode: is applied to each nested schema after its conversion, and the result replaces that schema. If
         the OpenAPI document is served as JSON, this is `unchanged`. If it is served as protobuf, `encode`
-        serializes the nested schema. The work is thus done in small pieces, between which other tasks run.
+        serializes the nested schema. Serializing a huge schema in one piece would block the event loop.
     """
 
     def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Steps]) -> None:

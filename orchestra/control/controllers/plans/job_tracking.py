@@ -34,7 +34,7 @@ def remove_tracking_finalizer(pod: core.Pod) -> bool:
 def has_ended(pod: core.Pod) -> bool:
     """Whether the pod has succeeded or failed, or is being deleted with a grace period of 0.
 
-    Only finalizers keep such a deleted pod. The Job must not wait for it to succeed or fail, because its node
-    may never report that.
+    In the last case, only finalizers keep the pod in the store. The Job must not wait for it to succeed or
+    fail, because its node may never report that.
     """
     return is_finished(pod) or (is_deleting(pod) and not pod.metadata.deletionGracePeriodSeconds)

@@ -104,7 +104,10 @@ class VolumeObserver:
         return [pod for pod in pods if not is_finished(pod)]
 
     def _lost_since_ns(self, node: str) -> int | None:
-        """Returns the monotonic time from which a node counts as lost, or None if its agent is connected."""
+        """Returns the monotonic time from which a node counts as lost, or None if its agent is connected.
+
+        That is the time of the disconnection or, if the agent was expected to restart, the deadline for that.
+        """
         state = self._context.liveness.state(node)
         if state is not None:
             return state.suspect_since_ns()
@@ -121,8 +124,8 @@ class VolumeObserver:
     def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
         """Returns the input for a volume, or None if the controller has nothing to do with it.
 
-        It handles only the volumes that Orchestra has provisioned on a node. Of those it skips a volume whose
-        data is to be erased, because a user has deleted the volume or its claim.
+        It handles only the volumes that Orchestra has provisioned on a node; `node_of` is "" for all others.
+        It also skips a volume whose data is to be erased, because a user has deleted the volume or its claim.
         """
         if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
             return None

@@ -37,10 +37,11 @@ _READER = (
 def login_command(*, root: bool, has_password: bool = False) -> str:
     """Returns the command for the login shell, which starts the sh that waits for a script.
 
-    It works the same in sh, csh and fish, because it has no nested quote, backslash, "!" or line break.
+    With `root`, that sh is started through sudo unless the login user is root. The command works the same in
+    sh, csh and fish, because it has no nested quote, backslash, "!" or line break.
     """
-    # The login shell runs `/bin/sh -c START _MARKER_PREFIX _READER`. So within `start`, which includes
-    # `reader`, $0 is _MARKER_PREFIX and $1 is _READER.
+    # The login shell runs `/bin/sh -c` with three arguments: `start`, _MARKER_PREFIX and _READER. So within
+    # `start`, which includes `reader`, $0 is _MARKER_PREFIX and $1 is _READER.
     reader = 'sh -c "$1" $0 "$SSH_CONNECTION"'
     sudo_options = "-S -p $0-password" if has_password else "-n"
     sudo = f'[ "$(id -u)" = 0 ] || exec sudo -H {sudo_options} {reader}; ' if root else ""

@@ -15,8 +15,8 @@ from orchestra.objects.cel.types import ERROR, CelType
 
 # The variable in which a macro collects its result. Expressions cannot name it.
 ACCUMULATOR: Final = "@result"
-# Macros such as `optMap` define a local variable by a fold over an empty list, with this as its loop
-# variable. The local variable is the accumulator: it is set to `start`, and then `result` is evaluated.
+# The loop variable of a fold over an empty list. Macros such as `optMap` use such a fold only to define a
+# variable: the accumulator gets the variable's name and the value `start`, and then `result` is evaluated.
 UNUSED_VARIABLE: Final = "#unused"
 
 

@@ -68,7 +68,7 @@ def validate_container_security(
 
 
 def _validate_user_namespace(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
-    """Checks that a pod with a user namespace uses no host namespaces and no block devices."""
+    """Checks that a pod with `hostUsers: false` uses no host namespaces and no block devices."""
     why = "when `hostUsers` is false"
     for field in ("hostNetwork", "hostPID", "hostIPC"):
         if getattr(spec, field):

@@ -40,7 +40,7 @@ _READ_BYTES: Final = 128
 # One event loop iteration reads at most this many packets, so that a flood cannot stall the agent.
 _READS_MAX: Final = 64
 _TUNNEL_KINDS: Final = (ProbeKind.TUNNEL_PING, ProbeKind.USE_TUNNEL)
-# Creates a socket in the pod network's namespace, which for a rootless agent is not the agent's own.
+# Creates a socket in the network namespace that has the routes to pods. A rootless agent runs outside of it.
 _open_socket: Final = netns.in_pod_network(socket.socket)
 
 
@@ -178,6 +178,7 @@ def _reply_filter(version: int) -> list[bpf.Instruction]:
 
 def _probe_filter(version: int) -> list[bpf.Instruction]:
     """Returns the filter of a packet socket, which accepts only the probes that are meant for the agent."""
+    # `_icmp_filter` takes two identifiers, and only one is accepted here.
     identifiers = (probes.AGENT_ID, probes.AGENT_ID)
     icmp_filter = _icmp_filter(version, probes.IP_HEADER_BYTES[6], probes.ECHO_REQUEST[version], identifiers)
     # The offset of the field Protocol (IPv4) or Next Header (IPv6).

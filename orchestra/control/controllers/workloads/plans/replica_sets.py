@@ -94,6 +94,7 @@ class PodCounts(NamedTuple):
     """How many active pods an owner has, and how many of them are fully labeled, ready and available."""
 
     replicas: int = 0
+    # The pods that have all labels of the owner's pod template.
     fully_labeled: int = 0
     ready: int = 0
     available: int = 0
@@ -192,7 +193,7 @@ def plan_in_steps(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan
             # Both delete pods: `delete` active ones with a grace period, `remove` finished ones at once.
             delete=(yield from _surplus_pods(observed, active, -missing, now_ns)) if missing < 0 else (),
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
-            # The time of these pods' Ready condition is reset to the present.
+            # The lastTransitionTime of these pods' Ready condition is set to the current time.
             reset_ready=tuple(ready_time_in_future),
         ),
         held=held,
@@ -234,14 +235,15 @@ def _choose_pods_to_delete(
 ) -> Steps[tuple[core.Pod, ...]]:
     if count >= len(active):
         return tuple(active)
-    neighbours = count_by_node(active) if related_by_node is None else related_by_node
+    pods_per_node = count_by_node(active) if related_by_node is None else related_by_node
     # For each pod, a sort key by which the pod to delete first comes first.
     ranks: list[tuple[int | str, ...]] = []
     for pods in batches(active, PODS_PER_STEP):
         if ranks:
             yield
         ranks += (
-            deletion_rank(pod, neighbours.get(pod.spec.nodeName, 0), counts_as_available(pod)) for pod in pods
+            deletion_rank(pod, pods_per_node.get(pod.spec.nodeName, 0), counts_as_available(pod))
+            for pod in pods
         )
     return tuple(active[at] for at in sorted(range(len(active)), key=ranks.__getitem__)[:count])
 
