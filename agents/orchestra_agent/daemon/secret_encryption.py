@@ -4,7 +4,7 @@ The node agent (Orchestra's kubelet) saves the objects that its pods need with `
 this module. The key is on the same disk, since the node has to boot without the control plane. But it is in
 another folder, with the node's credentials (`IdentityFiles`), which only the agent's user can read.
 
-Both functions do blocking I/O. They import the encryption module only when they need it.
+Both functions do blocking I/O.
 """
 
 import os

@@ -1,8 +1,8 @@
 """The Cluster gRPC service: the version, status and Raft membership of the masters (control-plane servers).
 
 It backs commands such as `orchestra cluster-info`, `orchestra member` and `orchestra snapshot save`. Each
-master is a member of one Raft group, and `members.py` implements the calls about that group. The leader, or
-leading master, is the one that was elected to run the scheduler and the controllers.
+master is a member of one Raft group, unless the store is an external etcd. The leader, or leading master,
+runs the scheduler and the controllers. If the masters form a Raft group, it is also the Raft leader.
 """
 
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # The prefix of all objects' keys in the store.
 REGISTRY: Final = kinds.REGISTRY.encode()
-# The field `detours` of a status lists the nodes that have failed to reach some master, at most this many.
+# A "detour" is a status entry for a node that has failed to reach a master. A status has at most this many.
 DETOURS_MAX: Final = 100
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
@@ -54,7 +54,7 @@ class MasterInfo:
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
     # Measures how long the event loop's iterations take.
     loop_monitor: "LoopMonitor | None" = None
-    # The HOST:PORT at which clients reach a working master, such as a virtual IP. It is "" if there is none.
+    # One HOST:PORT for all masters, such as a virtual IP, at which clients can connect. "" if there is none.
     cluster_address: str = ""
 
 
@@ -145,8 +145,9 @@ class ClusterService:
         That CA signs certificates for names such as `web.lan`, for which no public CA would issue one.
         """
         authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        # The first call of `home_authority` creates the CA's Secret. Orchestra writes that on its own behalf,
-        # so this store skips the admission plugins that check the caller. `guards` are write preconditions.
+        # The first call of `home_authority` creates the CA's Secret, on Orchestra's own behalf. `guarded`
+        # returns a store for such writes, which skips the admission plugins that check the caller. With empty
+        # `guards`, it adds no preconditions to the writes.
         internal_store = self._objects.guarded(guards=())
         return api.HomeRootResponse(certificate=(await authority.home_authority(internal_store)).root)
 

@@ -22,7 +22,7 @@ def _replacement_wait_seconds(session: Session) -> float | None:
     after at most a minute or half of --timeout, so that replacements that never get ready do not block it.
     """
     flags = session.options
-    # `options` has the value of every flag, and `given_flags` names those that are on the command line.
+    # `flags` has the value of every flag, and `given_flags` names those that are on the command line.
     if "wait-for-replacements" in session.given_flags:
         return None if flags.wait_for_replacements else 0
     return min(_REPLACEMENT_WAIT_SECONDS, flags.timeout / 2 or _REPLACEMENT_WAIT_SECONDS)

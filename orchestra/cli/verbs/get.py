@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 # The hint about sleeping workloads names at most this many.
 _SLEEPING_NAMES_MAX: Final = 5
-# The most arguments that `_is_short_read` accepts. Without asyncio, the requests run one after another.
+# A command with more arguments uses asyncio, so that its requests run concurrently. See `_is_short_read`.
 _SHORT_READ_ARGUMENTS_MAX: Final = 4
 
 
@@ -151,7 +151,6 @@ async def _get(session: Session) -> int:
         return await _watch(session, output, selection)
     # `need_names=False` allows a kind without object names (`get pods`), and `custom` allows custom
     # resources. `found.failures` has the errors for missing objects and for manifests that cannot be parsed.
-    # `found.as_list` means that even a single object is to be printed as a list.
     found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()
@@ -160,6 +159,8 @@ async def _get(session: Session) -> int:
         # Names get their kind as a prefix if the arguments ask for several kinds, as `get all` does.
         _print_tables(session, output, found, kinds, with_kind=selection.has_several_kinds or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
+        # With `as_list`, any number of objects is printed as a List. No empty List is printed if the
+        # arguments name objects and all of those are missing.
         objects = _sorted_by(options.sort_by, _in_requested_versions(session, output, found.objects))
         output.write(session.out, objects, as_list=found.as_list)
     found.raise_failures()

@@ -1,12 +1,13 @@
 """Implements `orchestra push`, which builds a container image and pushes it to the cluster's own registry.
 
 The masters (control plane servers) run that registry, and nodes pull from it any image whose name has no
-host. The source is a folder, a Python wheel, a single program, or a finished image as an archive or an OCI
+host. The source is a folder, a Python wheel, a script, a binary, or a finished image as an archive or an OCI
 layout. A "recipe" is the input of a build: the source, the command, the platforms and the base image. An
 ImageTree is an OCI manifest with its blobs, or an index with its images.
 
-`open_registry_access` yields a client for the masters' registry, whose `workspace` is a temporary folder for
-the build. A Session has the parsed command line, the API client and the output streams of this command.
+A RegistryAccess connects to the masters' registry, and to other registries as needed. Its `workspace` is a
+temporary folder for the build. A Session has the parsed command line, the API client and the output streams
+of this command.
 """
 
 import re
@@ -56,13 +57,13 @@ async def _push(session: Session) -> int:
             recipe = await registries.recipe(source, parse_platforms(session.options.platform))
             # `targets` are the kinds of nodes that the image is built for: each is a platform, with versions
             # of Python and of the C library. `warnings` are about the nodes that cannot run the image.
-            image, command, targets, base_description, warnings = await build_and_check(
+            image, command, targets, dockerfile_description, warnings = await build_and_check(
                 recipe, registries.workspace
             )
             nodes = ", ".join(map(str, targets)) or "any node"
             # Unlike with Docker, the files of an image without a base image are laid over the node's own file
             # system. The container then uses the programs that are installed on the node, such as python3.
-            base = base_description or session.options.base or "the node's own programs"
+            base = dockerfile_description or session.options.base or "the node's own programs"
             quoted_command = f"`{shlex.join(command)}` " if command else ""
             print_line(f"{name} runs {quoted_command}on {nodes}, with {base}")
         else:

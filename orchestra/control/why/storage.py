@@ -86,22 +86,24 @@ class ListedStorage(VolumeCaches):
         """
         with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
-        # NO_SPACE is the real scheduler's text for a lack of disk space, in the pod's PodScheduled condition.
+        constraints = needs.nodes
+        # `refused` has one entry for each node's disk that has too little free space for the pod's claims.
         simulation_lacks_space = bool(needs.refused)
+        # NO_SPACE is the real scheduler's text for a lack of disk space, in the pod's PodScheduled condition.
         if NO_SPACE in unscheduled_message(pod) and not simulation_lacks_space:
             # Report the real scheduler's result, because it knows more: the nodes send it measurements of
             # their free disk space, which are not stored in any API object.
             return (
                 needs.obstacle or "the scheduler has measured too little free space for its claims",
-                needs.nodes,
+                constraints,
             )
-        return needs.obstacle, needs.nodes
+        return needs.obstacle, constraints
 
     def shortages(self, view: ClusterView, pod: core.Pod) -> Mapping[str, tuple[int, int]]:
         """Returns (requested bytes, free bytes) for each node that lacks space for a pod's claims."""
         with self._ephemeral_claims(pod):
-            refused = PodClaims(self, view, self.space).needs(pod).refused
-        return {each.node: (each.requested_bytes, self.space.available_bytes(each)) for each in refused}
+            full_disks = PodClaims(self, view, self.space).needs(pod).refused
+        return {disk.node: (disk.requested_bytes, self.space.available_bytes(disk)) for disk in full_disks}
 
     @contextmanager
     def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> Iterator[None]:
@@ -119,7 +121,7 @@ class ListedStorage(VolumeCaches):
     def claim_nodes(self, pod: core.Pod) -> Mapping[str, str]:
         """Returns the node that has the data of each of a pod's claims, by the claim's name.
 
-        Orchestra can move the volumes of its built-in provisioner between nodes. Only those are included.
+        It includes only volumes of Orchestra's built-in provisioner, which can be moved between nodes.
         """
         claims = (self.claims.get(pod.metadata.namespace, name) for name in volumes.claim_names(pod))
         bound = {claim.metadata.name: self.volume_of(claim) for claim in claims if claim is not None}

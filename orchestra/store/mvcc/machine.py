@@ -52,8 +52,9 @@ MIN_LEASE_TTL_SECONDS = 1
 
 # About how many events one step of `dismantle` frees.
 _DISMANTLE_EVENTS = 500
-# Indexed by the enum values of a comparison's `result` (EQUAL, GREATER, LESS, NOT_EQUAL) and `target`.
-_RESULTS = (eq, gt, lt, ne)
+# The operators, indexed by the enum value of `Compare.result`: EQUAL, GREATER, LESS, NOT_EQUAL.
+_OPERATORS = (eq, gt, lt, ne)
+# The getters of the compared field, indexed by the enum value of `Compare.target`.
 _TARGETS = tuple(map(attrgetter, ("version", "create_revision", "mod_revision", "value", "lease")))
 _PUT = EventType.PUT
 _DELETE = EventType.DELETE
@@ -95,7 +96,7 @@ class KvStateMachine:
             command = decode(command)
         self.skip(index)
         if self.alarms:
-            # As in etcd, an alarm (no space, or corruption) refuses some commands while it is raised.
+            # As in etcd, some commands are refused while an alarm (no space, or corruption) is active.
             self.alarms.check(command)
         if isinstance(command, Txn):
             return self._write_txn(command)
@@ -123,7 +124,7 @@ class KvStateMachine:
         return self.revision
 
     def skip(self, index: int) -> None:
-        """Counts the log's next entry as applied. Used directly for entries that contain no command."""
+        """Advances `applied_index` to the next entry. Call it directly for an entry without a command."""
         if index != self.applied_index + 1:
             raise ValueError(f"entry {index} does not follow {self.applied_index}, the last one applied")
         self.applied_index = index
@@ -144,8 +145,8 @@ class KvStateMachine:
     ) -> tuple[list[Event], int | None]:
         """Returns a key range's events from `revision` on, and the revision to continue at.
 
-        That revision is None at the end of the history. It stops after about `limit` events (0: no limit),
-        but never in the middle of a revision. Raises: Compacted.
+        That revision is None at the end of the history. The list ends after about `limit` events (0: no
+        limit), but never in the middle of a revision. Raises: Compacted.
         """
         if revision < self.compact_revision:
             raise Compacted(self.compact_revision)
@@ -271,7 +272,7 @@ class KvStateMachine:
 
     def _holds(self, compare: Compare) -> bool:
         target = _TARGETS[compare.target]
-        holds = _RESULTS[compare.result]
+        holds = _OPERATORS[compare.result]
         if not compare.range_end:
             if (found := self._current.get(compare.key)) is not None:
                 return bool(holds(target(found), compare.value))
@@ -396,7 +397,7 @@ class KvStateMachine:
         Each iteration frees a little, so that the caller can yield to the event loop in between.
         """
         while len(self.history):
-            # Drop the oldest events, up to and including the revision of the one at this list position.
+            # Drop about _DISMANTLE_EVENTS of the oldest events. `position` counts events from the oldest.
             revision = self.history.revision_of(position=_DISMANTLE_EVENTS)
             self._revision_index.drop(self.history.after(self.compact_revision, until=revision), revision)
             self.compact_revision = revision

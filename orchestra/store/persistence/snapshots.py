@@ -1,11 +1,12 @@
-"""The files of Raft snapshots, which save the state at a log index so that older log segments can be removed.
+"""The files of Raft snapshots, which save the store's contents so that older log segments can be removed.
 
     file header, CHUNK record, CHUNK record, …, END record
 
 `records.py` defines the file header and the records. Each record begins with a fixed-size prefix, its "head",
-which gives its length. A record's `index` is its position in the file, counted from 1. Every other index in
-this module is that of an entry in the Raft log. The chunks are opaque here. The END record contains a BLAKE2b
-digest of everything before it. A backup file of the cluster begins with a snapshot in the same format.
+which gives its length and has its own checksum. A record's `index` is its position in the file, counted from
+1. Every other index in this module is that of an entry in the Raft log. The chunks are opaque here. The END
+record contains a BLAKE2b digest of everything before it. A backup file of the cluster begins with a snapshot
+in the same format.
 
 `Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
 of its Raft group. They are written into the header, and reading another member's file raises WrongIdentity.
@@ -275,7 +276,7 @@ def read_chunks(
         identity.check(path, header, MAGIC)
     digest = blake2b(encode_header(header), digest_size=DIGEST_BYTES)
     offset = HEADER_BYTES
-    expected = 1
+    expected_index = 1
     while True:
         head = _read(disk, path, offset, HEAD_BYTES)
         length = bytes_after_head(head)
@@ -283,9 +284,9 @@ def read_chunks(
             raise Damaged(path, offset, "the checksum of a chunk's head does not match", remedy)
         data = head + _read(disk, path, offset + HEAD_BYTES, length)
         # At an invalid record, the reader stops and describes the damage in `fault`.
-        reader = RecordReader(data, offset=0, first_index=expected)
+        reader = RecordReader(data, offset=0, first_index=expected_index)
         record = next(reader, None)
-        if record is None or record.index != expected:
+        if record is None or record.index != expected_index:
             problem = reader.fault.problem if reader.fault else "a chunk is missing"
             raise Damaged(path, offset, problem, remedy)
         if record.type == END:
@@ -300,7 +301,7 @@ def read_chunks(
         yield record.payload
         digest.update(data)
         offset += len(data)
-        expected += 1
+        expected_index += 1
 
 
 def _read(disk: Disk, path: Path, offset: int, length: int) -> bytes:

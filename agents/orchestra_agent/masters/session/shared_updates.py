@@ -38,8 +38,8 @@ class Bookmark:
 
         If the session ends with the batch half applied, neither bookmark describes the node's objects.
         """
-        # A master of an older release sends no bookmarks, so its updates would leave the stored one stale.
-        # That is why the first batch of a session always clears it.
+        # The first batch of a session clears it in any case, because the master may be of an older release
+        # that sends no bookmarks. Its updates would make the stored bookmark stale.
         if self._is_first or orders.HasField("bookmark"):
             self._value = b""
             self._is_first = False
@@ -89,7 +89,7 @@ class SharedUpdateDecoder(Bookmark):
 
     def _add(self, pack: wire.Pack, expanded: wire.Orders) -> None:
         expanded.orders.extend(pack.orders)
-        # Changed EndpointSlices arrive as patches in `pack.slices`. One in `pack.orders` has been deleted.
+        # An EndpointSlice is in `pack.orders` only if it was deleted. A changed one is in `pack.slices`.
         for order in pack.orders:
             if order.object.HasField("endpoint_slice"):
                 metadata = order.object.endpoint_slice.metadata
@@ -114,9 +114,9 @@ def _apply_patch(before: bytes, patch: wire.SlicePatch) -> bytes:
     steps = patch.steps[:]
     parts: list[bytes] = []
     in_added = in_before = 0
-    for fresh, skipped, kept in zip(steps[::3], steps[1::3], steps[2::3], strict=True):
-        in_before += skipped
-        parts += added[in_added : in_added + fresh], before[in_before : in_before + kept]
-        in_added += fresh
-        in_before += kept
+    for added_bytes, skipped_bytes, kept_bytes in zip(steps[::3], steps[1::3], steps[2::3], strict=True):
+        in_before += skipped_bytes
+        parts += added[in_added : in_added + added_bytes], before[in_before : in_before + kept_bytes]
+        in_added += added_bytes
+        in_before += kept_bytes
     return b"".join((*parts, added[in_added:]))

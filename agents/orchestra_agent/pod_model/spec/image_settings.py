@@ -1,4 +1,4 @@
-"""Merges an image's configuration with a container's manifest, which overrides it as in Kubernetes.
+"""Merges an image's configuration with a container's spec, which overrides it as in Kubernetes.
 
 The modules in `pods/containers` call this when they start a container. Two things are specific to Orchestra:
 
@@ -22,7 +22,7 @@ _SIGNAL_MAX: Final = 64
 
 
 def image_variables(image: UnpackedImage, node_variables: Mapping[str, str]) -> dict[str, str]:
-    """Returns the environment that a container of this image starts from, before the manifest's is added.
+    """Returns the environment that a container of this image starts from, before its spec's `env` is added.
 
     `node_variables` is the environment for programs that are installed on the node. A pushed folder runs such
     programs, so it gets these variables as its defaults. Any other image gets only a default PATH.
@@ -49,7 +49,7 @@ def kept_variables(image: UnpackedImage, variables: Mapping[str, str]) -> Mappin
 def expects_port_variables(container: core.Container, config: ImageConfig) -> bool:
     """Returns whether a container's program may be written to read the variables HOST and PORT.
 
-    That is assumed if the manifest refers to them or sets its own command, or if `orchestra push` has built
+    That is assumed if the container's spec refers to them or sets `command`, or if `orchestra push` has built
     the image. Other programs should not get them: one might read HOST as the database to connect to.
     """
     texts = (*container.args, *(entry.value for entry in container.env))
@@ -60,8 +60,8 @@ def expects_port_variables(container: core.Container, config: ImageConfig) -> bo
 def listening_address(container: core.Container, pod_address: str) -> str:
     """Returns the value of HOST for an image's program in a pod with its own network namespace.
 
-    If the manifest mentions HOST, the program may advertise the value to other pods, so it is the pod's
-    address. Otherwise it is the wildcard address, so that a server that binds to $HOST also answers on
+    If the container's spec mentions HOST, the program may advertise the value to other pods, so it is the
+    pod's address. Otherwise it is the wildcard address, so that a server that binds to $HOST also answers on
     localhost.
     """
     texts = (*container.command, *container.args, *(entry.value for entry in container.env))
@@ -71,7 +71,7 @@ def listening_address(container: core.Container, pod_address: str) -> str:
 
 
 def with_image_command(container: core.Container, config: ImageConfig, words: list[str]) -> list[str]:
-    """Returns a container's full command line, given `words`, the manifest's command and args.
+    """Returns a container's full command line, given `words`, the command and args from its spec.
 
     A command replaces the image's Entrypoint and Cmd. Args alone replace only its Cmd.
     """
@@ -81,7 +81,7 @@ def with_image_command(container: core.Container, config: ImageConfig, words: li
 
 
 def stop_signal(container: core.Container, config: ImageConfig) -> int:
-    """Returns the number of the image's stop signal, or 0 if it is invalid or the manifest overrides it."""
+    """Returns the number of the image's stop signal, or 0 if it is invalid or the container overrides it."""
     name = "" if container.lifecycle.stopSignal else config.stop_signal.upper()
     numbers = {str(number): number for number in range(1, _SIGNAL_MAX + 1)}
     return numbers.get(name) or SIGNALS.get(f"SIG{name.removeprefix('SIG')}", 0)

@@ -3,8 +3,8 @@
 This corresponds to the kubelet's eviction manager, and also provides the node's pressure conditions. The node
 agent runs one `EvictionManager`. `node/pressure.py` measures the node and ranks the pods. A `Shortage` is an
 eviction signal, such as available memory, that is below its threshold in `settings.eviction`. A worker is the
-task that runs one pod, and the registry has all workers. A container's `state.run` counts its starts: it is 1
-after the first start, and each restart adds 1.
+task that runs one pod, and the registry has all workers. A "run" is one start of a container. Runs are
+numbered from 1, and a container's `state.run` is the number of its latest run.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ log = get_logger("agent.pressure")
 # _DISK_CHECK_PAUSE_FACTOR.
 _DISK_CHECK_INTERVAL_S = 10.0
 _DISK_CHECK_PAUSE_FACTOR = 100
-# DiskPressure may end early once the free space is 1.2 times the minimum that the eviction threshold demands.
+# DiskPressure normally lasts for `pressure_transition_seconds` after a shortage. It may end sooner once the
+# free space has reached this percentage of the eviction threshold.
 _RECOVERED_PERCENT = 120
-# For each condition: its signals, its (reason, message) when it is true, and its (reason, message) when
-# false.
+# For each condition: (its signals, (reason, message) if it is true, (reason, message) if it is false).
 _CONDITIONS = {
     "MemoryPressure": (
         (EvictionSignal.MEMORY,),
@@ -80,8 +80,8 @@ class EvictionManager:
         self._until_ns = dict.fromkeys(_CONDITIONS, 0)
         # The conditions that were true at the last call of `conditions`.
         self._reported: set[str] = set()
-        # Whether a large pod was evicted during the current DiskPressure. A pod is large if its disk usage
-        # is at least the eviction threshold: 1Gi or more, if the node must keep 1Gi free. Likewise inodes.
+        # Whether a pod that was evicted during the current DiskPressure had used at least as many bytes or
+        # inodes as the node must keep free.
         self._pod_filled_disk = False
         # When the pods' disk usage is measured next.
         self._next_disk_check_ns = 0
@@ -211,8 +211,8 @@ class EvictionManager:
         `used` has the usage of each pod by its uid, and of each container by the name "uid/container/run",
         which `worker.runner.name` returns.
         """
-        # Use the pod with the resources that the node has allocated to it, because an in-place resize that
-        # the node has refused must not protect it from eviction.
+        # `allocated` returns the pod with the resource requests that the node has granted. An in-place resize
+        # that the node has refused must not protect the pod from eviction.
         pod = worker.resizer.allocated()
         resource = _RESOURCE_OF.get(signal, "")
         # (name, used, requested) of each container.
@@ -229,6 +229,7 @@ class EvictionManager:
     async def _candidate_by_disk(self, worker: PodWorker, signal: EvictionSignal) -> Candidate:
         usage = await asyncio.to_thread(worker.directory.disk_use)
         requested = pressure.request_of(worker.pod, _RESOURCE_OF.get(signal, ""))
+        # `usage.files` is the number of inodes.
         used = usage.size if signal is EvictionSignal.DISK else usage.files
         return Candidate(worker.uid, worker.pod.spec.priority, used, requested)
 
@@ -272,7 +273,7 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
         # In Orchestra a container may have no image. If it has no workingDir either, it works in this folder.
         work = directory.work(container.name)
         state = worker.state.container(container.name)
-        # The writable layer of the container's current start: the files that it wrote outside of volumes.
+        # The writable layer of the container's latest run: the files that it wrote outside of volumes.
         layer = directory.layer(container.name, state.run if state is not None else 0)
         containers[container.name] = sum(disk_use(path).size for path in (logs, work, layer))
     return exceeded_limit_message(pod, volumes, containers, directory.disk_use().size)

@@ -59,8 +59,8 @@ def check_visible(path: Path, spawner_root: str) -> None:
 
     Containers are started by a helper process, the spawner. Under a rootless agent, they inherit the mounts
     of the spawner's mount namespace. That namespace may lack a disk that was mounted after its creation. Data
-    meant for that disk would then land on the parent file system. The containers of a root agent get the
-    agent's own mounts.
+    meant for that disk would then land on the parent file system. If the agent is root on the machine,
+    containers get the agent's own mounts, and there is nothing to check.
 
     `spawner_root` is the path at which the agent sees the "/" of that namespace, such as /proc/self/fd/7. It
     is "" if the spawner has no mount namespace of its own.
@@ -88,13 +88,13 @@ def check_shared(path: Path) -> None:
         raise VolumeFailure("only an agent that runs as root passes a container's mounts on to the node")
     fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
-        number = int(Path(f"/proc/self/fdinfo/{fd}").read_text().partition("mnt_id:")[2].split()[0])
+        mount_id = int(Path(f"/proc/self/fdinfo/{fd}").read_text().partition("mnt_id:")[2].split()[0])
         mounts = mountinfo.read()
     finally:
         os.close(fd)
     for mount in mounts:
         # The `tags` are the optional fields of a line of /proc/self/mountinfo.
-        if mount.id == number and not any(tag.startswith("shared:") for tag in mount.tags):
+        if mount.id == mount_id and not any(tag.startswith("shared:") for tag in mount.tags):
             # `printable` escapes the bytes of the mount point's path that are not valid UTF-8.
             point = mountinfo.printable(mount.point)
             raise VolumeFailure(

@@ -18,12 +18,14 @@ from orchestra.api.requests.tunnel import TlsTunnel
 from orchestra.objects.network.proxy_targets import ServiceEndpoint
 from orchestra.store.objects.extension_client import FailureCause, Headers, RemoteError
 
+# The limit for the status line and the headers of a response.
 _HEAD_BYTES_MAX: Final = 256 << 10
 # A response body beyond this size is large. A semaphore limits how many of those are read at the same time.
 _LARGE_BYTES: Final = 256 << 10
 # How much is decompressed before yielding to the event loop.
 _DECOMPRESSED_PIECE_BYTES: Final = 1 << 20
-# A larger request body is sent by a separate task, because the server may respond before it has read it all.
+# A request body beyond this size is sent in pieces of this size. A separate task does that, because the
+# server may respond before it has read the whole body.
 _SMALL_BYTES: Final = 128 << 10
 
 

@@ -145,6 +145,7 @@ class _Run:
         is_empty = True
         for key, item in _entries(value):
             is_empty = False
+            # `range $item := ...` sets one variable, and `range $key, $item := ...` sets two.
             for name, each in zip(reversed(action.pipeline.variables), (item, key), strict=False):
                 scope.variables_with(name)[name] = each
             if self.body(action.body, scope.inner(item)) == "break":
@@ -154,6 +155,7 @@ class _Run:
     def _pipeline(self, pipeline: Pipeline, scope: _Scope) -> Any:
         value = None
         piped = list[Operand]()
+        # The commands are separated by `|`. Each one gets the previous result as its last argument.
         for first, *rest in pipeline.commands:
             value = self._value(first, scope, rest + piped)
             piped = [Operand("constant", value)]
@@ -163,7 +165,8 @@ class _Run:
         return value
 
     def _value(self, operand: Operand, scope: _Scope, arguments: Sequence[Operand] = ()) -> Any:
-        # `kind` is constant, dot, variable, function or pipeline. For `$x.a.b`, `fields` has "a" and "b".
+        # `kind` is constant, dot, variable, function or pipeline. For a variable or a function, `value` is
+        # its name. For `$x.a.b`, `fields` has "a" and "b".
         kind, value, fields = operand
         if kind == "function":
             value = self._call(value, arguments, scope)

@@ -21,7 +21,7 @@ FAILED_DISCOVERY_CHECK: Final = "FailedDiscoveryCheck"
 MISSING_ENDPOINTS: Final = "MissingEndpoints"
 _MESSAGE_CHARS_MAX: Final = 1024
 # Matches pod names and words with digits, such as addresses and times. They differ between the messages of
-# two checks that fail for the same cause, and such a difference is not worth a write.
+# two checks that fail for the same cause, so the condition is not updated if nothing else has changed.
 _VARYING: Final = lazy_pattern(r"pod \S+|\S*\d\S*")
 
 

@@ -38,7 +38,7 @@ log = get_logger("controllers.node")
 
 
 class NodeLifecycleReconciler:
-    """Updates nodes, and queues a node in `evictions` when its pods must go. The keys are node names.
+    """Updates nodes, and queues a node in `evictions` when its pods must go. Queue keys are node names.
 
     The two reconcilers have separate queues, so that tainting a lost node never waits for the evictions from
     other nodes.
@@ -157,7 +157,7 @@ class NodeLifecycleReconciler:
                     await yield_if_due()
 
     def _plan(self, key: str) -> tuple[NodeObserved, NodePlan] | None:
-        """Updates the disruption state and `cut_off`, and plans a node. Returns None if the node is gone."""
+        """Updates the disruption state and `cut_off`, and plans a node. Returns None for a deleted node."""
         now_ns = self._clock.monotonic_ns()
         # The result is the lost nodes if the disruption state has changed, and is empty otherwise.
         for name in self._health.update_disruption(now_ns):
@@ -178,8 +178,8 @@ class NodeLifecycleReconciler:
             self.cut_off.discard(key)
         elif lost >= self._settings.many_lost_nodes or key in self.cut_off:
             self.cut_off.add(key, at_ns or 0)
-            # Losses are noticed one by one, so a disruption may be just beginning. If a fifth of all nodes
-            # are lost, evictions wait until a second passes without a further loss (at most 10 s).
+            # Losses are noticed one by one, so a disruption may be just beginning. Once a fifth of all nodes
+            # are lost (a "wave"), evictions wait until no node has been lost for 1 s, but at most 10 s.
             until_ns = lifecycle.wave_ends_ns(len(self._nodes), lost, at_ns or 0, self.cut_off.last_loss_ns)
             not_before_ns = max(not_before_ns, until_ns)
         observed = NodeObserved(
@@ -236,7 +236,8 @@ class NodeLifecycleReconciler:
             live.status.conditions.append(condition)
             return True
 
-        # `unless_gone` returns None if the node has been deleted or replaced.
+        # `mutate` applies `change` to the latest version of the node, and writes it unless that returns
+        # False. `unless_gone` returns None if the node has been deleted or replaced.
         if await unless_gone(self._writes.mutate(key, node, change, subresource="status")) is None:
             return
         if before is None or before.status != condition.status:

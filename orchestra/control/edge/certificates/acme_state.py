@@ -29,7 +29,7 @@ _PREFIX: Final = "/orchestra/certificates/"
 _BATCH: Final = 100
 # The masters' clocks may differ by this much. A record from further in the future means that the clock was
 # set back.
-_SLACK_SECONDS: Final = 60
+_CLOCK_SKEW_SECONDS: Final = 60
 
 
 def _encode(record: StateRecord) -> bytes:
@@ -46,8 +46,8 @@ def _decode(value: bytes) -> StateRecord:
 class RecordStore(Mapping[str, StateRecord]):
     """A group of records, cached in memory. Only the leader can write them.
 
-    `scope` names the group, such as the records of one ACME server. The record under KEY in this mapping is
-    stored as /orchestra/certificates/SCOPE/KEY. The arguments named `key` here are without that prefix.
+    `scope` names the group, such as the records of one ACME server. In the key-value store, the record
+    `self[KEY]` has the key /orchestra/certificates/SCOPE/KEY.
     """
 
     def __init__(self, objects: ObjectStore, scope: str) -> None:
@@ -68,7 +68,7 @@ class RecordStore(Mapping[str, StateRecord]):
         record = self._records[key]
         now = self.now()
         # `since` is the Unix time at which the record was written.
-        if record.since > now + _SLACK_SECONDS:
+        if record.since > now + _CLOCK_SKEW_SECONDS:
             # Shift the record's timestamps as if it had been written just now. A back-off in it would
             # otherwise be longer by as much as the clock was set back.
             record = self._records[key] = record.shifted(now - record.since)

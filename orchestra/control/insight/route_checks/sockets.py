@@ -34,7 +34,7 @@ class PodSockets(NamedTuple):
     # When the agent was asked, in Unix time.
     time_ns: int
     sockets: Sequence[agent.ListeningSocket]
-    # Whether the pod uses its node's network. Then these are all the sockets of the node.
+    # True if the pod has no network namespace of its own. `sockets` then has all the sockets of its node.
     is_shared: bool
 
 
@@ -42,8 +42,8 @@ class SocketCache:
     """The latest answer for each pod. Agents older than Orchestra 0.6.0 report no sockets.
 
     `hub` has a "session", an open gRPC stream, with the agent of each connected node. Long loops call
-    `yield_if_due` so that they do not block the event loop. With `for_response=True`, they get their share of
-    its time as API responses do, and need not wait behind the controllers' background work.
+    `yield_if_due` so that they do not block the event loop. `for_response=True` charges their work to the
+    event loop's time budget for API responses, so that it does not wait behind the controllers' work.
     """
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:

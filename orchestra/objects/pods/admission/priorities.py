@@ -49,8 +49,8 @@ def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> str
 
     Returns "", or an error message if the pod has no class and its preemptionPolicy is not the default. The
     pod then keeps its policy, and the caller decides whether to reject it. Through the REST API it is
-    rejected, as in Kubernetes. From Orchestra's own gRPC API and from controllers it is admitted, so that
-    pods which the earlier release 0.4.0 accepted keep working.
+    rejected, as in Kubernetes. From Orchestra's own gRPC API and from controllers it is admitted, for
+    backward compatibility with Orchestra 0.4.0.
 
     Raises: Forbidden if the named class does not exist, or the pod's own values contradict its class.
     """

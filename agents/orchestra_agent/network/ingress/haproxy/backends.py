@@ -28,7 +28,7 @@ from orchestra_agent.network.ingress.haproxy.escaping import (
     quote_for_message,
 )
 
-# How many bytes the header filters of a rule and its backend may add to one request or response.
+# How many bytes the header filters of a rule and of its backendRef may add to one request or response.
 ADDED_BYTES_MAX: Final = 6144
 # The largest timeout that HAProxy accepts. It stands for no timeout.
 LONGEST_TIMEOUT_MS: Final = 2**31 - 1
@@ -60,7 +60,7 @@ _HOST: Final = re.compile(r"[-\w.:\[\]]{1,300}", re.ASCII)
 class BackendSpec(NamedTuple):
     """A backend of HAProxy, without its servers."""
 
-    # The lines of its configuration section.
+    # The HAProxy directives in its configuration section, one per line. These are not routing rules.
     rules: str = ""
     # The Service's namespace, name and port to which it forwards, or None if it answers by itself.
     service: ServicePort | None = None
@@ -78,7 +78,7 @@ def section(lines: list[str]) -> str:
 
 
 def forwarding_backend(rule: routes.Rule, backend: routes.Backend) -> BackendSpec:
-    """Returns the backend that forwards to one of a rule's Services. Raises: UnservableRule."""
+    """Returns the backend that forwards to `backend`, one of a rule's backendRefs. Raises: UnservableRule."""
     if not backend.service:
         return invalid_backend(rule)
     backend_filters = backend.filters
@@ -112,6 +112,7 @@ def is_grpc(backend: BackendSpec) -> bool:
 
 def invalid_backend(rule: routes.Rule) -> BackendSpec:
     """Returns the backend for a rule without a valid Service: status 500, or UNAVAILABLE for gRPC."""
+    # For gRPC, the `errorfile` lines are enough: HAProxy responds with 503 if a backend has no servers.
     return BackendSpec(section(_grpc_errors(rule) or ["http-request deny deny_status 500"]))
 
 
@@ -140,7 +141,8 @@ def redirect_backend(rule: routes.Rule, front: routes.Front) -> BackendSpec:
     # to the port on which this node really listens, where they differ. With {80: 8080, 443: 8443}, an HTTPS
     # redirect sends a client that came to 8080 on to 8443, and any other client to 443.
     ports = [(port, "")]
-    if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
+    has_explicit_origin = redirect.host and (redirect.scheme or redirect.port)
+    if port in front.moved_ports and not has_explicit_origin:
         ports.insert(
             0, (front.moved_ports[port], if_host_has_port(front.moved_ports.get(front.port, front.port)))
         )
@@ -183,7 +185,7 @@ def fixed_response_backend(rule: routes.Rule) -> tuple[BackendSpec, str]:
 
 
 def error_response_rule(status: int, why: str) -> str:
-    """Returns a HAProxy rule that responds with a plain-text error. The caller may append a condition."""
+    """Returns a directive that responds with a plain-text error. The caller may append a condition."""
     page = escape_word(f"{status}: {why}\n")
     return f"http-request return status {status} content-type text/plain string {page}"
 
@@ -231,7 +233,7 @@ MIN_SPARE_BACKENDS: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True)
 
 
 def permanent_backends(fronts: Iterable[routes.Front]) -> list[BackendSpec]:
-    """Returns the backends that exist even while no rule uses them, so that adding one needs no reload.
+    """Returns the backends that exist even while unused, so that a new rule can use them without a reload.
 
     They send 404, 500, redirects to HTTPS, and fixed texts such as the response to an ACME challenge.
     """

@@ -1,8 +1,9 @@
 """The input and output types of this package: what a node's HAProxy should serve, and its request counters.
 
-Orchestra implements Ingresses and the Gateway API with an HAProxy on the node. They are translated to the
-messages of `routes_v1.proto`: a `Front` is one listening port, like an HAProxy frontend, and a `Host` is one
-host name on a front, with its rules. `../manager.py` builds a `DesiredConfig`, and `proxy.py` applies it.
+Orchestra runs an HAProxy on the node to serve Ingresses and Gateway API routes. Those objects are translated
+to the messages of `routes_v1.proto`: a `Front` is one listening port, like an HAProxy frontend, and a `Host`
+is one host name on a front, with its rules. `../manager.py` builds a `DesiredConfig`, and `proxy.py` applies
+it.
 """
 
 from collections.abc import Mapping
@@ -11,8 +12,7 @@ from dataclasses import field
 from orchestra.base.records import dataclass
 from orchestra.pb import routes_v1_pb2 as routes
 
-# (the front's name, the host name, whether a `*` in the host name matches only one DNS label, as in
-# Ingresses)
+# (the front's name, the host name, whether a `*` in the host name matches only one DNS label)
 HostKey = tuple[str, str, bool]
 # (namespace, service, the Service's port)
 ServicePort = tuple[str, str, int]
@@ -72,7 +72,7 @@ def host_key(host: routes.Host) -> HostKey:
 
 
 def service_ports(host: routes.Host) -> set[ServicePort]:
-    """Returns the Service ports to which a host's rules forward."""
+    """Returns the Service ports to which a host's rules forward. An invalid backend has no `service`."""
     return {
         (backend.namespace, backend.service, backend.port)
         for rule in host.rules

@@ -30,9 +30,9 @@ def revision_for_template(
 ) -> apps.ControllerRevision:
     """Returns the revision for the owner's current template, which the caller then creates or updates.
 
-    It is a copy of a matching revision in `history` (oldest first), or else a new one, which has no uid. It
-    gets the highest revision number, and the owner's change-cause annotation. `is_taken` returns whether a
-    name is in use.
+    It is a copy of the newest revision in `history` with that template, or else a new one, which has no uid.
+    It gets the highest revision number, and the owner's change-cause annotation. `history` is sorted oldest
+    first. `is_taken` returns whether a name is in use.
     """
     data = revision_data(owner.spec.template)
     matching = next(
@@ -61,7 +61,7 @@ def _new_revision(
 ) -> apps.ControllerRevision:
     template = owner.spec.template
     prefix = owner.metadata.name[:_PREFIX_LENGTH_MAX].rstrip(".")
-    hashes = (template_hash(template, collisions) for collisions in count())
+    hashes = (template_hash(template, collision_count) for collision_count in count())
     unused_hash = next(each for each in hashes if not is_taken(f"{prefix}-{each}"))
     revision = apps.ControllerRevision(data=revision_data(template))
     metadata = revision.metadata
