@@ -46,8 +46,9 @@ def set_condition(definition: CustomResourceDefinition, condition: Condition, no
     found = next((each for each in conditions if each.type == condition.type), None)
     if found is None:
         found = conditions.add(type=condition.type)
-    if found.status != str(condition.is_true):
+    status = "True" if condition.is_true else "False"
+    if found.status != status:
         found.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
-    found.status = str(condition.is_true)
+    found.status = status
     found.reason = condition.reason
     found.message = condition.message

@@ -48,8 +48,8 @@ class StatusReporter:
         `finished` tells the master that the pod's processes have ended and its resources are released, so
         that a deleted pod can be removed from the API.
         """
-        # Orchestra adds each container's ports to its status. They can differ from the spec: for a pod on the
-        # node's network, the node agent may pick a free port, and pass it to the program in $PORT.
+        # Orchestra adds the ports on which each container listens to its status. They can differ from the
+        # spec: for a pod without its own IP address, the node agent may pick a free port of the node.
         facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())
@@ -64,7 +64,7 @@ class StatusReporter:
         )
 
     def send(self) -> None:
-        """Reports the status at once, or after a delay if the pod is in its first start and has no error."""
+        """Reports the status at once, or after a delay if the pod is Pending and nothing has failed."""
         if not is_preparing(self._state):
             self._send_now()
         elif self._timer is None:

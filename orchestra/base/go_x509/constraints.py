@@ -95,7 +95,8 @@ def has_valid_policies(chain: Sequence[Certificate]) -> bool:
     valid: dict[bytes, set[bytes]] | None = {_ANY_POLICY: {_ANY_POLICY}}
     # RFC 5280's counters explicit_policy, policy_mapping and inhibit_anyPolicy: how many more certificates
     # may follow until a policy is required, until policy mappings are forbidden, and until anyPolicy is
-    # ignored.
+    # ignored. A certificate may lower them with `require_explicit_policy`, `inhibit_policy_mapping` and
+    # `inhibit_any_policy`.
     until_required = until_no_mapping = until_no_any = len(path) + 1
     for certificate in path:
         own = certificate.extensions
@@ -130,6 +131,7 @@ def _tightened(count: int, limit: int) -> int:
 def _next_policies(
     valid: dict[bytes, set[bytes]], policies: Sequence[bytes], *, allows_any: bool
 ) -> dict[bytes, set[bytes]]:
+    """Returns the policies that stay valid after a certificate with `policies` (RFC 5280, §6.1.3 d)."""
     expected = set().union(*valid.values())
     found = {it for it in policies if it != _ANY_POLICY and (it in expected or _ANY_POLICY in valid)}
     if allows_any and _ANY_POLICY in policies:

@@ -21,11 +21,11 @@ _DOCKER_KEY = ".dockerconfigjson"
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         obj.metadata.name += f"-{sources.content_hash(obj)}"
-    # `changes.create` creates the object through the API, honoring --dry-run, and prints "NAME created".
+    # `printer.create` creates the object through the API, honoring --dry-run, and prints "NAME created".
     # With --output, `finish` prints the object instead.
-    changes = ChangePrinter(session)
-    await changes.create(obj)
-    changes.finish()
+    printer = ChangePrinter(session)
+    await printer.create(obj)
+    printer.finish()
     return 0
 
 

@@ -2,9 +2,9 @@
 
 A "fleet" is a set of machines ("hosts") on which Orchestra installs, upgrades and removes a cluster over SSH.
 Its "inventory" lists the hosts. Each host has the role "master" (control plane), "agent" (node), or both. A
-"release" is one build of Orchestra. `fleet up` writes a client context (as in a kubeconfig) for the new
-cluster, and saves the list of hosts on the user's computer under that context's name. Later subcommands use
-the hosts of the current context, or of the one that `--context` names.
+"release" is one build of Orchestra. `fleet up` adds a context for the new cluster (as in a kubeconfig) to the
+user's configuration, and saves the list of hosts on the user's computer under that context's name. Later
+subcommands use the hosts of the current context, or of the one that `--context` names.
 """
 
 from orchestra.cli.command import Command
@@ -112,7 +112,7 @@ COMMANDS = (
                     _DELETE_DATA,
                     Flag(
                         "force",
-                        "Proceed even if a host is unreachable, or has volumes or pods without a controller.",
+                        "Proceed despite an unreachable host, bound volumes, or pods without a controller.",
                         type="bool",
                     ),
                 ),
@@ -135,7 +135,7 @@ COMMANDS = (
                     *_COMMON_FLAGS,
                     _DELETE_DATA,
                     Flag("yes", "Do not ask for confirmation.", type="bool"),
-                    Flag("force", "Proceed even if the cluster has machines outside the fleet.", type="bool"),
+                    Flag("force", "Proceed even if the cluster has hosts not in the inventory.", type="bool"),
                 ),
                 "orchestra fleet reset",
                 fleet_commands.reset,

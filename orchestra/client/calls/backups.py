@@ -2,9 +2,9 @@
 
 The images are those that users have pushed to the registry built into the masters (API servers).
 
-An `Endpoint` is the gRPC channel to one master, which counts its open calls with `call_began` and
-`call_ended`. `Connection.endpoint` returns the one in use, and connects to a master if there is none. Its
-argument, from `Connection.attempts`, limits how long it retries.
+An `Endpoint` is the gRPC channel to one master. `call_began` and `call_ended` count its open calls, so that a
+channel that has been replaced can stay open until they end. `Connection.endpoint` returns the one in use, and
+connects to a master if there is none. Its argument, from `Connection.attempts`, limits how long it retries.
 """
 
 import asyncio
@@ -51,8 +51,9 @@ class BackupCalls:
         answer: pb.HasVolumeResponse = await self._connection.unary(
             lambda endpoint: _backups(endpoint).HasVolume,
             pb.HasVolumeRequest(volume=volume),
-            # The call changes nothing, so it may be retried. It has the connection's default timeout.
+            # The call changes nothing, so it may be retried.
             write=False,
+            # None selects the connection's default timeout.
             timeout=None,
         )
         return answer.has_data

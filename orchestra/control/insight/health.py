@@ -37,11 +37,12 @@ READY_GRACE_NS: Final = 120 * NS_PER_SECOND
 # The same for a pod whose volume cannot be mounted. It is not 0, because the ConfigMap or Secret for the
 # volume may be created just after the pod.
 MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
-# A container that keeps crashing is briefly ready. Its pod is WELL only this long after the last restart.
+# A container that keeps crashing is briefly ready. So a ready pod with several restarts is still BAD until
+# this time has passed since the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
 # The statuses that `get pods` shows for a pod that is not ready yet, but has no error.
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
-_PRESSURES: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
+_BAD_NODE_CONDITIONS: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
 
 class Health(NamedTuple):
@@ -57,6 +58,7 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     """Evaluates a pod. The status is the one that `get pods` shows, unless that would hide a problem."""
     # The values behind the columns of `get pods`. The last one is the time of the latest restart.
     status, _, restarts, restarted_ns = summary_of(pod)
+    # Many pods have the same status, so let their results share one string.
     status = sys.intern(status)
     phase = pod.status.phase
     if phase in ("Succeeded", "Failed"):
@@ -197,7 +199,7 @@ def of_node(node: core.Node) -> Health:
     if not is_ready(node):
         return Health(BAD, "Not ready")
     for each in node.status.conditions:
-        if each.type in _PRESSURES and each.status == "True":
+        if each.type in _BAD_NODE_CONDITIONS and each.status == "True":
             return Health(BAD, each.type)
     return Health(IDLE, "Cordoned") if node.spec.unschedulable else Health(WELL, "Ready")
 
@@ -206,9 +208,7 @@ def copies_of(volume: storage.PersistentVolume) -> Copies:
     """Parses the annotation in which Orchestra records the copies of a volume's data.
 
     Orchestra's built-in provisioner stores a volume on one node's disk, and can take snapshots of it or copy
-    it to another node. The result's `task` is the operation that is in progress, such as a snapshot, or None.
-
-    A corrupt annotation counts as empty. `orchestra doctor`, which checks a cluster for faults, reports it.
+    it to another node. A corrupt annotation counts as empty.
     """
     try:
         return read_copies(volume)
@@ -223,12 +223,12 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return Health(LEAVING, "Being deleted")
     if volume is None or phase != "Bound":
         return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
-    # A finding is a problem that `orchestra doctor` reports, such as that the volume is unavailable.
+    # A finding is a problem of the volume, such as that it is unavailable.
     if any(volume_findings([volume])):
         return Health(BAD, "At risk")
     is_on_node_disk = bool(volumes.node_of(volume))
     task = copies_of(volume).task if is_on_node_disk else None
     if task is not None:
-        # `title` describes the operation, as in "move to n2".
+        # `task` is the operation in progress on the volume's data. `title` describes it, as in "move to n2".
         return Health(BUSY, title(task).capitalize())
     return Health(WELL, phase)

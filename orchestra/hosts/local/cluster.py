@@ -3,9 +3,9 @@
 The processes are `orchestra master` (the control plane), named m1, m2, ..., and `orchestra agent` (one for
 each node), named n1, n2, .... A "member" is any of these processes, or the masters' load balancer.
 
-To imitate separate machines, each master and agent gets its own loopback address from an `AddressBlock`,
-127.77.N.0/24. The cluster reserves that block by holding a socket open (the block's `lock`). By default,
-however, the masters serve the Kubernetes API on 127.0.0.1, each on its own port.
+To imitate separate machines, each master and agent gets its own loopback address. The addresses come from an
+`AddressBlock`, a /24 in 127.77.0.0/16 that no other cluster takes while the block's socket `lock` is open. By
+default, however, the masters serve the Kubernetes API on 127.0.0.1, each on its own port.
 
 `orchestra up`, the benchmarks and the tests use this module.
 """
@@ -43,20 +43,20 @@ __all__ = ["DEFAULT_PORT", "MASTERS_MAX", "LocalCluster", "LocalProcess", "desce
 
 log = get_logger("up")
 
-# An agent assigns ports from this range to pods that share the machine's network instead of having their own
-# IP address. Each agent gets a separate part. The range is below the NodePorts and the ephemeral ports.
+# An agent that cannot give pods their own IP addresses runs them on the machine's network, and assigns them
+# ports from this range. Each agent gets a separate part. It lies below the NodePorts and ephemeral ports.
 FIRST_POD_PORT = 10_000
 LAST_POD_PORT = 29_999
 POD_PORTS_PER_AGENT_MAX = 1_000
-# A master is not restarted any more after this many consecutive failures, each within this time of its start.
-# That happens with a corrupt write-ahead log, for example.
+# A master is not restarted any more once it has failed MASTER_TRIES times in a row, each time within
+# MASTER_TRY_SECONDS of its start. That happens with a corrupt write-ahead log, for example.
 MASTER_TRIES = 3
 MASTER_TRY_SECONDS = 30.0
 # How long a process gets to exit after SIGTERM, before it is killed.
 STOP_SECONDS = 15.0
 # How long `leader` waits for an election.
 LEADER_SECONDS = 30.0
-# The first and the longest delay before a restart. An agent's delay imitates a machine that reboots.
+# The first and the longest delay before a restart. An agent's is long, to imitate the reboot of a node.
 MASTER_RESTART_MS = (50, 5_000)
 AGENT_RESTART_MS = (5_000, 30_000)
 # The module that runs the load balancer in front of several masters.
@@ -394,8 +394,8 @@ class LocalCluster:
         """Returns the ids of a member's process and of its descendants.
 
         An agent starts containers through a helper process, its "spawner". When not run as root, the spawner
-        is no descendant of the agent. `spawners` then finds it in /proc by the node's tag, a random number
-        that is stored in the file `files.tag`.
+        is no descendant of the agent. It is marked with the node's tag, a random number that is also stored
+        in the file `files.tag`. `spawners` finds it by that mark.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners
@@ -426,9 +426,10 @@ class LocalCluster:
             os.close(self._lock)
             self._lock = -1
         if self._given_dir is None and self.data_dir != Path():
-            kept_notice = await asyncio.to_thread(remove_temporary, self.data_dir, self._keeps_volumes)
-            if kept_notice:
-                self._report(kept_notice)
+            # If the directory is left in place, the result is a message that says so.
+            message = await asyncio.to_thread(remove_temporary, self.data_dir, self._keeps_volumes)
+            if message:
+                self._report(message)
 
     async def _stop_orphaned_pods(self) -> None:
         """Stops the pods of agents that were killed and not restarted."""

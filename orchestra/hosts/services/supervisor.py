@@ -220,6 +220,7 @@ def _signal_pipe() -> int:
     signal.set_wakeup_fd(writer)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
         signal.signal(number, lambda *_: None)
+    # Unblock all signals, in case the process that started this one had blocked some.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     return reader
 

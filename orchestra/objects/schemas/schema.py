@@ -69,8 +69,8 @@ class CustomSchema:
         must then reject the write.
         """
         pruner = Pruner(quiet=False)
-        # `link` is the path of the value, and None at the root. With `is_resource`, apiVersion, kind and
-        # metadata are left alone.
+        # `link` is the value's path for error messages, and None at the root. `preserves_unknown` is
+        # x-kubernetes-preserve-unknown-fields. With `is_resource`, apiVersion, kind and metadata are kept.
         pruner.prune_object(
             self.root, obj, link=None, keep_unknown=self.root.preserves_unknown, is_resource=True
         )
@@ -135,7 +135,7 @@ class _Validation:
     error messages, as (the parent's path, field name). The root's path is None.
     """
 
-    __slots__ = ("_budget", "_comparison", "_obj", "_old", "_root", "_status_only")
+    __slots__ = ("_budget", "_change_detector", "_obj", "_old", "_root", "_status_only")
 
     def __init__(self, root: SchemaNode, obj: Any, old: Any, status_only: bool) -> None:
         self._root = root
@@ -144,8 +144,7 @@ class _Validation:
         self._status_only = status_only
         # Limits the CPU time. It raises TooManySteps after STEPS_MAX "steps" of about a microsecond each.
         self._budget = ValidationBudget()
-        # Tells whether a value differs from the old one, and caches the result.
-        self._comparison = ChangeDetector()
+        self._change_detector = ChangeDetector()
 
     def check_schema(self) -> list[Violation]:
         """Checks everything except the CEL rules.
@@ -172,7 +171,7 @@ class _Validation:
 
     def check_rules(self, warnings: list[str] | None) -> list[Violation]:
         """Checks the CEL rules. They see the whole object, even in a write to the status subresource."""
-        runner = RuleRunner(self._budget, self._comparison)
+        runner = RuleRunner(self._budget, self._change_detector)
         runner.run(self._root, self._obj, link=None, old=self._old)
         # `ratcheted` has the faults of values that the update leaves unchanged. They are only warnings.
         if runner.ratcheted and warnings is not None:
@@ -180,7 +179,7 @@ class _Validation:
         return violations_of(runner.faults) if runner.faults else []
 
     def _run_validator(self, obj: dict[str, Any], old: Any) -> Validator:
-        validator = Validator(self._budget, self._comparison)
+        validator = Validator(self._budget, self._change_detector)
         if not self._status_only:
             validator.check(self._root, obj, link=None, old=old)
         elif "status" in obj and "status" in self._root.properties:

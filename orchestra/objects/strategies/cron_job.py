@@ -49,14 +49,15 @@ DOCS = {
         "lastSuccessfulTime": "When a job last succeeded.",
     },
 }
-# A Job's name is up to 11 characters longer than its CronJob's, and has to fit into a label's value.
+# A Job's name is its CronJob's name, a hyphen, and a timestamp of up to 10 digits. It has to fit into the 63
+# characters of a label's value.
 _NAME_LENGTH_MAX = 52
 
 
 class CronJobStrategy(Strategy[batch.CronJob]):
     """The strategy for CronJobs."""
 
-    # Creating a CronJob whose name is not a DNS label causes a warning that the name is used in these places.
+    # This text is part of the warning that a user gets for creating a CronJob whose name is not a DNS label.
     name_is_used_in = "Pod names and hostnames"
     docs = DOCS
     columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")

@@ -1,16 +1,16 @@
 """Saves and restores the key file that accompanies a backup. A backup's Secrets are unreadable without it.
 
 The file holds the keyring: the private keys of the cluster's certificate authorities (CAs), and the keys that
-sign tokens and encrypt Secrets. The backup itself holds the Trust record, which has the CAs' certificates and
-the keyring's version. An open cluster, which enforces no access control, has neither.
+sign tokens and encrypt Secrets. The backup itself holds the Trust record, which has the CAs' certificates,
+the keyring's version, and the resources that are `encrypted` besides Secrets. An "open" cluster, which
+enforces no access control, has no keyring and no Trust record.
 
 A key file is a `MasterKeys` message. There are two sorts:
 
 - A master (control plane server) keeps its own in its data directory, under the name NAME ("master.keys").
   Besides the keyring, it has the master's private key and a copy of the Trust record.
-- A backup's has only the keyring. `export_keyring` copies the Trust record's list of CAs into that keyring.
-
-The Trust record's field `encrypted` names the resources that are encrypted besides Secrets.
+- A backup's has only the keyring. So that it also has the CAs' certificates, `export_keyring` returns a
+  keyring whose field `authorities` is copied from the Trust record.
 
 The `orchestra snapshot` commands call this module, and so do masters when they test a backup by restoring it.
 All functions do blocking I/O.
@@ -42,6 +42,7 @@ def save_keyring(
     before = load_keys(path, remedy) or pb.MasterKeys()
     if before.private_key:
         raise OrchestraError(f"{path}: is a master's own key file, and is not overwritten: {remedy}")
+    # `secret_keys` lists the keys that encrypt Secrets. `authority_keys` maps a CA's id to its private key.
     old_keys = {*before.keyring.secret_keys, *before.keyring.authority_keys}
     new_keys = {*keyring.secret_keys, *keyring.authority_keys}
     if is_shared and old_keys - new_keys:

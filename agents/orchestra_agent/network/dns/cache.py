@@ -26,7 +26,8 @@ STALE_MAX_S = 86_400
 # How long a question is not forwarded again after its lookup has failed.
 RETRY_DELAY_WITH_STALE_S = 30
 RETRY_DELAY_WITHOUT_STALE_S = 1
-# Python's approximate memory overhead for a cache entry, and for each label of the entry's name.
+# Python's approximate memory overhead for a cache entry, and for each DNS label. A question's `name` is a
+# sequence of labels, such as "www", "example" and "com".
 _ENTRY_BYTES = 400
 _LABEL_BYTES = 48
 

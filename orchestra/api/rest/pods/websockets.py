@@ -63,12 +63,12 @@ class WebSocketConnection:
 
     async def listen(self) -> None:
         """Fills the inboxes until the client closes. Raises: ConnectionError."""
-        count = 0
+        received = 0
         while (message := await self._socket.receive()) is not None:
             if message:
                 await self._handle_message(message.encode() if isinstance(message, str) else message)
-            count += 1
-            if not count % _MESSAGES_PER_YIELD:
+            received += 1
+            if not received % _MESSAGES_PER_YIELD:
                 await asyncio.sleep(0)
         for channel in self.channels:
             channel.inbox.end()
@@ -93,7 +93,7 @@ class WebSocketConnection:
             await deliver(self.channels[number].inbox, data, self._socket.keep_alive)
 
     async def _send(self, number: int, data: bytes, is_last: bool) -> None:
-        """Sends bytes on a channel. `is_last` says that the handler ends the channel."""
+        """Sends bytes on a channel. With `is_last`, the handler closes the channel, and `data` is empty."""
         if is_last:
             # The server does not signal the end of a single channel on a WebSocket.
             return

@@ -34,9 +34,9 @@ class Function(NamedTuple):
 
 def _require_type(value: Any, *types: type) -> Any:
     if type(value) not in types:
-        raise TemplateError(
-            f"expected {' or '.join(type_name(each()) for each in types)}, got {type_name(value)}"
-        )
+        # `type_name` takes a value, so it is given the empty value of each type.
+        expected = " or ".join(type_name(each()) for each in types)
+        raise TemplateError(f"expected {expected}, got {type_name(value)}")
     return value
 
 
@@ -92,7 +92,7 @@ def _base64_decoded(text: Any) -> str:
         raise TemplateError("the text is not base64") from None
 
 
-# Each Function has the implementation, and the smallest and the largest number of arguments.
+# The numbers are `arguments_min` and `arguments_max`.
 # `and` and `or` are in template.py, because they do not evaluate all their arguments.
 FUNCTIONS: Final[Mapping[str, Function]] = {
     "not": Function(operator.not_, 1, 1),

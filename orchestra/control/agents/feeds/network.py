@@ -5,7 +5,8 @@ master (a control plane server), as part of `dispatcher.ObjectFeed`.
 
 `Rounds` keeps the latest update of each object in its `table`, and broadcasts the changes to all agents in
 rate-limited batches. A session is one agent's stream to this master, and its `outbox` queues updates for that
-agent alone. In the protobuf messages, an update is called an `Order`.
+agent alone. Both identify an object by a hashable key. In the protobuf messages, an update is an `Order`, and
+the object in it is an `OrderedObject`.
 """
 
 from collections.abc import Callable, Hashable
@@ -23,7 +24,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, networking
 from orchestra.store.informer import Informers, latest
 
-# The key of the update with the cluster's ranges.
+# The key of the cluster's ranges.
 _CLUSTER: Final = "cluster network"
 # Kubernetes' cluster autoscaler puts this taint on a node that it removes.
 _SCALED_DOWN_TAINT: Final = "ToBeDeletedByClusterAutoscaler"
@@ -59,7 +60,7 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
-        # Despite its name, this field means that an unanswered test packet to the node is a network fault.
+        # If this is set, the other nodes treat a test packet that this node does not answer as a fault.
         is_awake=answers_probes(node),
         # Only an agent that does not run as root sets IDS_LABEL, whose value does not matter here. On its
         # node, a userspace program receives the VXLAN packets instead of the kernel.
@@ -81,6 +82,7 @@ class NetworkFeed:
         self._cidrs = informers.of(SERVICE_CIDR)
         self._nodes = informers.of(NODE)
         self._sessions = sessions
+        # The informers that this feed reads.
         self.informers = (self._cidrs, self._nodes)
         self._rounds = rounds
 
@@ -118,9 +120,9 @@ class NetworkFeed:
                 load_balancer_pool=ranges.pool,
             )
             update = _encode_update(agent.OrderedObject(cluster_network=network))
-            # An agent that reconnects is normally sent only the objects with a newer revision. ALWAYS_NEW
-            # makes it get this update every time. With `precedes=ALL_PODS`, an agent gets this update before
-            # any pod that is sent to it later.
+            # An agent that reconnects is normally sent only the objects whose resourceVersion is newer than
+            # what it has. ALWAYS_NEW makes it get this update every time. `precedes=ALL_PODS` keeps a later
+            # update of a pod from reaching an agent before this one.
             self._rounds.put(_CLUSTER, update, revision=ALWAYS_NEW, precedes=ALL_PODS)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:

@@ -5,9 +5,9 @@ OrchestraError. HAProxy is the proxy with which a node serves Ingresses. A host 
 /opt/orchestra (ROOT):
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
-    parts/NAME          a "part" that releases share: third-party Python packages, a Python, or an HAProxy
+    parts/NAME          a "part" that releases share: "libraries" (third-party packages), a Python, an HAProxy
     current, previous   links to the release in use, and to the one before it
-    haproxy             a link to the newest HAProxy part; only on a host that needs such a part
+    haproxy             a link to the newest HAProxy part; absent if the host's own HAProxy is suitable
 
 A `BundlePart` has the .tar.gz `archive` of one release or part, and its `name`, which is NAME above.
 
@@ -83,8 +83,8 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")' "$1/bin/orchestra" version
 """
 )
 
-# Given the names of a release and of its parts, prints those that have to be sent. If the release is there
-# but does not start, all are sent again, because any part may be the cause.
+# Given the names of a release and of its parts, prints those that the host lacks. If the release is there but
+# does not start, it prints all names, because any of the parts may be damaged.
 _LIST_MISSING: Final = r"""
 release=$1
 shift
@@ -110,8 +110,8 @@ publish .new "parts/$1"
 """
 
 # Unpacks the archive on standard input as a release. The arguments are its name, the path and the version of
-# its Python, and the names of its parts, the libraries first. The release's file `parts` lists these names,
-# so that `prune_parts` keeps them.
+# its Python, and the names of its parts, of which the first is the libraries part. The release's file `parts`
+# lists these names, so that `prune_parts` keeps them.
 _ADD_RELEASE: Final = r"""
 release=$1 python=$2 version=$3 libraries=$4
 shift 3

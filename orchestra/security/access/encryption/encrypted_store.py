@@ -11,7 +11,8 @@ store key as associated data.
 `Trust` is the cluster's record of its security settings, and `MasterKeys` holds the newest `Trust` and
 keyring that this master (control plane server) has seen. `Trust.version` grows with each change.
 `Trust.encrypted` lists the resources that are encrypted in addition to Secrets. `Trust.stage` is an ordered
-enum of the steps in which a cluster turns security on. Writes are encrypted from the stage named MOVING on.
+enum of the steps in which a cluster turns security on: OPEN, PREPARING, MOVING (to TLS and encryption), and
+SECURE. Writes are encrypted from MOVING on.
 """
 
 import asyncio
@@ -49,9 +50,9 @@ _OBJECT_PREFIX: Final = REGISTRY.encode()
 _MARKER: Final = b"\0sealed1"
 _HEAD_BYTES: Final = len(_MARKER) + 2
 # How many objects are read and rewritten at once when existing objects are encrypted.
-_PAGE_KEYS: Final = 16
+_OBJECTS_PER_PAGE: Final = 16
 # How many values of a result are scanned before yielding to the event loop.
-_STEP_KEYS: Final = 2000
+_VALUES_PER_STEP: Final = 2000
 _RETRY_SECONDS: Final = 1.0
 
 
@@ -114,11 +115,11 @@ class EncryptedStore:
     async def range(self, request: Range) -> RangeResult:
         """Reads a range of store keys, and decrypts the encrypted objects."""
         result = await self._store.range(request)
-        for first in range(0, len(result.kvs), _STEP_KEYS):
+        for first in range(0, len(result.kvs), _VALUES_PER_STEP):
             if first:
                 # Yields to the event loop if tasks that build API responses have used up their time slice.
                 await yield_if_due(for_response=True)
-            if _has_encrypted(result.kvs[first : first + _STEP_KEYS]):
+            if _has_encrypted(result.kvs[first : first + _VALUES_PER_STEP]):
                 return await self._decrypt_all(result)
         return result
 
@@ -144,7 +145,7 @@ class EncryptedStore:
         watch = self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv)
         return _DecryptingWatch(watch, self) if key.startswith(_OBJECT_PREFIX) else watch
 
-    async def _key(self, number: int) -> bytes:
+    async def _encryption_key(self, number: int) -> bytes:
         """Returns an encryption key. Waits up to WAIT_SECONDS if this master has not received it yet."""
         keys = self._keys
         try:
@@ -159,10 +160,10 @@ class EncryptedStore:
         """Returns the put with its value encrypted, if its resource needs that. Raises: NotProposed."""
         if self._keys.trust.stage < pb.MOVING or not put.key.startswith(self._prefixes()):
             return put
+        # Use the newest encryption key. If the keyring has none yet, wait for the first.
         number = max(len(self._keys.keyring.secret_keys), 1)
-        return replace(
-            put, value=_MARKER + number.to_bytes(2) + seal(await self._key(number), put.value, put.key)
-        )
+        ciphertext = seal(await self._encryption_key(number), put.value, put.key)
+        return replace(put, value=_MARKER + number.to_bytes(2) + ciphertext)
 
     async def decrypt(self, kv: KeyValue) -> KeyValue:
         """Returns a key-value pair with its value decrypted.
@@ -173,7 +174,7 @@ class EncryptedStore:
         if not number:
             return kv
         try:
-            return replace(kv, value=decrypt_value(kv, await self._key(number)))
+            return replace(kv, value=decrypt_value(kv, await self._encryption_key(number)))
         except ValueError as error:
             log.warning("cannot decrypt an object", key=kv.key, why=error)
             return kv
@@ -182,14 +183,14 @@ class EncryptedStore:
         return replace(result, kvs=[await self.decrypt(kv) for kv in result.kvs])
 
     async def pages_to_encrypt(self) -> AsyncIterator[Sequence[KeyValue]]:
-        """Yields pages of the objects that lack the newest encryption. Raises: StoreUnavailable.
+        """Yields pages of the objects that are unencrypted, or have an old encryption key.
 
-        These are unencrypted, or encrypted with an older encryption key.
+        Raises: StoreUnavailable.
         """
         for prefix in self._prefixes():
             start: bytes | None = prefix
             while start is not None:
-                page = await self._store.range(Range(start, prefix_end(prefix), limit=_PAGE_KEYS))
+                page = await self._store.range(Range(start, prefix_end(prefix), limit=_OBJECTS_PER_PAGE))
                 yield [
                     kv
                     for kv in page.kvs

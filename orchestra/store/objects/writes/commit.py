@@ -1,19 +1,19 @@
 """The last step of a write (see `chain.py`): charges quotas, and stores the object in one transaction.
 
 The transaction is an etcd-style list of comparisons and operations. It applies only if the object is
-unchanged since it was read, and if the other objects that admission has read are unchanged too. The
-comparisons for the latter are in `request.preconditions`. `request.removes` is whether the object is to be
-deleted from the store instead of written.
+unchanged since it was read, and if the other objects that admission has read are unchanged too.
+`request.preconditions` has the comparisons for the latter, by store key. `request.removes` is whether the
+object is to be deleted from the store instead of written.
 
 The same transaction records the node ports, IP addresses and quota usage that the object takes or frees. A
 `ReservationSet` describes this part:
 
 - `acquired`: entries to write, such as that of a node port or of a ResourceQuota with increased usage.
-- `released`: other operations, mostly deletions, such as that of a freed node port's entry.
+- `released`: operations that need no comparison, mostly deletions, such as that of a freed node port's entry.
 - `preconditions`: its own comparisons, such as that the namespace has no new ResourceQuota.
 
-From those it derives `keys` (the acquired keys), `compare` (its preconditions, and that the acquired keys are
-unchanged) and `ops` (the writes of the acquired keys, and the `released` operations).
+From those it derives `keys` (the acquired keys), `compare` (its preconditions, and that each acquired key is
+still absent or at its expected revision) and `ops` (the writes of the acquired keys, and `released`).
 
 `Committer` builds the transaction. It uses `WritePipeline` for concurrent patches of one object, and
 `EventLease` to make Events expire. `GuardedStore` is the key-value store, with a deadline on each call.
@@ -136,7 +136,7 @@ class EventLease:
         # The id of the current lease, or 0 if there is none.
         self._lease = 0
         # The monotonic time after which new Events get a new lease.
-        self._ends_ns = 0
+        self._shared_until_ns = 0
         # The number of Events on the current lease.
         self._events = 0
 
@@ -146,9 +146,9 @@ class EventLease:
         Raises: Unavailable, DeadlineExceeded.
         """
         now_ns = self._clock.monotonic_ns()
-        if not self._lease or now_ns >= self._ends_ns or self._events + events > EVENTS_MAX:
+        if not self._lease or now_ns >= self._shared_until_ns or self._events + events > EVENTS_MAX:
             self._lease = await self._store.lease_grant(EVENT_TTL_SECONDS + LEASE_SHARING_SECONDS)
-            self._ends_ns = now_ns + LEASE_SHARING_SECONDS * NS_PER_SECOND
+            self._shared_until_ns = now_ns + LEASE_SHARING_SECONDS * NS_PER_SECOND
             self._events = 0
         self._events += events
         return self._lease
@@ -211,8 +211,8 @@ class Committer:
                 [*request.precondition_comparisons, *request.reservations.compare]
             ):
                 return written
-            # The object and all other comparisons are unchanged, so the conflict was on a quota. `charge`
-            # assumes that a namespace has no quota, until this call tells it to read the quotas.
+            # The object and all other comparisons are unchanged, so the conflict was on a quota. To save a
+            # read, `charge` first assumes that a namespace has no quota. Make it read the quotas next time.
             self._quotas.expect_quota(namespace)
             # Back off only if this attempt tried to update a quota, and so competed with other writers.
             if charged.acquired:
@@ -227,6 +227,7 @@ class Committer:
         data = b"" if request.removes else _encode_within_limit(request)
         if request.dry_run:
             return await self._dry_run(request, key, reservations)
+        # As in etcd, a key that does not exist has version 0.
         compare = (
             [Compare(key, CompareTarget.VERSION, CompareResult.EQUAL, 0)]
             if kv is None

@@ -5,8 +5,8 @@ Lease objects, and the "lessor" tracks their deadlines. The "machine" is the key
 the "applier" applies the committed log entries. The "core" is the Raft algorithm, and the "Raft loop" is the
 task that drives it. `Retention` says how many old revisions a compaction keeps.
 
-`Member`, the class for one server of the Raft group, calls `RoleTracker`. That starts a `Housekeeping` when
-this member begins to lead, and stops it when it no longer leads.
+`Member`, the class for one server of the Raft group, calls `RoleTracker`. The tracker starts a `Housekeeping`
+when this member begins to lead, and stops it when the member no longer leads.
 """
 
 import asyncio
@@ -85,15 +85,11 @@ class Housekeeping:
         clock: Clock,
         proposals: ProposalQueue,
         wake: Callable[[], None],
-        watch: Callable[[asyncio.Task[None]], None],
+        report_failure_of: Callable[[asyncio.Task[None]], None],
         retention: Retention,
         rng: random.Random,
     ) -> None:
-        """Starts the lessor.
-
-        `wake` makes the Raft loop pick up new proposals. The lessor's task is passed to `watch`, which
-        handles a failure.
-        """
+        """Starts the lessor's task. `wake` makes the Raft loop pick up new proposals."""
         self.term = term
         self._machine = machine
         self._proposals = proposals
@@ -104,7 +100,7 @@ class Housekeeping:
         self.lessor = Lessor(machine, clock, self._propose, rng, grace_ns=CONFIRMATION_VALID_NS)
         self.confirmation = LeadershipConfirmation(clock)
         self._task = asyncio.get_running_loop().create_task(self.lessor.run())
-        watch(self._task)
+        report_failure_of(self._task)
 
     async def _propose(self, command: bytes) -> CommandResult:
         answer = self._proposals.add(command, once=True)
@@ -117,6 +113,7 @@ class Housekeeping:
         if compaction is None:
             return
         try:
+            # Passing `decoded` saves decoding the command again when it is applied.
             answer = self._proposals.add(encode(compaction), decoded=compaction, once=True)
         except StoreUnavailable:
             return
@@ -139,9 +136,8 @@ class Housekeeping:
 class RoleTracker:
     """Notices changes of this member's role, and starts and stops its Housekeeping.
 
-    It also informs two queues: `requests.proposals`, which has this member's pending writes, and
-    `requests.leader`, which has the requests that it sends to the leader. `tasks` reports the failure of a
-    background task.
+    `requests` holds this member's requests that wait for Raft: writes in `proposals`, and requests to the
+    leader in `leader`. The tracker tells the former whether this member leads, and the latter who does.
     """
 
     def __init__(
@@ -208,7 +204,7 @@ class RoleTracker:
                 self._clock,
                 self._requests.proposals,
                 wake=self._requests.wakeup.wake,
-                watch=self._tasks.watch,
+                report_failure_of=self._tasks.watch,
                 retention=self._retention,
                 rng=self._rng,
             )

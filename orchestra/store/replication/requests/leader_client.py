@@ -15,7 +15,7 @@ from orchestra.store.raft.errors import NotLeader
 from orchestra.store.replication.membership import REFUSALS, MemberNotFound, NotALearner
 from orchestra.store.replication.network.messages import LeaderRequest, PeerMessage
 
-# A member that answers that it is not the leader is asked again after the resend interval divided by this.
+# After a NotLeader refusal, a request is resent this many times sooner than after no answer.
 _NOT_LEADER_RESEND_DIVISOR = 5
 
 
@@ -29,7 +29,7 @@ class LeaderClient:
     def __init__(
         self,
         own_id: int,
-        first_id: int,
+        first_request_id: int,
         answer: Callable[[pb.Ask], Awaitable[pb.Answer]],
         renew: Callable[[int], Awaitable[int]],
         send: Callable[[Sequence[PeerMessage]], None],
@@ -38,11 +38,11 @@ class LeaderClient:
     ) -> None:
         """Creates the client.
 
-        `own_id` is this member's id. Request ids count up from `first_id`. While this member leads, requests
-        are served locally: `renew` renews a lease, and `answer` answers all other requests.
+        `own_id` is this member's id. While this member leads, requests are served locally: `renew` renews a
+        lease, and `answer` answers all other requests.
         """
         self._own_id = own_id
-        self._next_id = first_id
+        self._next_id = first_request_id
         self._answer = answer
         self._renew = renew
         self._send = send
@@ -70,7 +70,10 @@ class LeaderClient:
         return answer.number  # The lease's remaining seconds.
 
     async def ask(self, request: pb.Ask) -> pb.Answer:
-        """Returns the leader's answer. Raises: MembershipRefused, LeaseNotFound, StoreUnavailable."""
+        """Returns the leader's answer.
+
+        Raises: MembershipRefused, LeaseNotFound, NoSpace, StoreUnavailable.
+        """
         self._next_id += 1
         request.id = self._next_id
         try:
@@ -107,7 +110,7 @@ class LeaderClient:
                 seconds = self._resend_seconds / _NOT_LEADER_RESEND_DIVISOR
                 answer = await self._wait(request.id, seconds, ignored=NotLeader.__name__)
             if answer is not None:
-                return _raise_refusal(request, answer, attempts)
+                return _answer_or_raise(request, answer, attempts)
 
     async def _wait(self, id_: int, seconds: float, ignored: str = "") -> pb.Answer | None:
         """Returns the next answer to a request, or None on a timeout or a change of leader.
@@ -149,7 +152,7 @@ def _is_completed_transfer(request: pb.Ask, leader: int) -> bool:
     return request.WhichOneof("question") == "move_leader" and request.move_leader in (0, leader)
 
 
-def _raise_refusal(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.Answer:
+def _answer_or_raise(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.Answer:
     """Returns the answer, or raises the error that it names.
 
     A refusal counts as success if it only shows that an earlier attempt of the request has been executed.
@@ -163,7 +166,7 @@ def _raise_refusal(request: pb.Ask, answer: pb.Answer, attempts: int) -> pb.Answ
     ):
         return answer
     if refusal == LeaseNotFound.__name__:
-        # The request either renews a lease or asks for its remaining time. The field that is set has its id.
+        # The lease's id is in `keep_alive` for a renewal, and in `remaining` for a query of its time left.
         raise LeaseNotFound(request.keep_alive or request.remaining)
     if refusal == NoSpace.__name__:
         # The store's disk is full.
