@@ -41,7 +41,7 @@ class Pipe:
             self._wake()
 
     async def wait_for_room(self) -> None:
-        """Waits until the reader has caught up."""
+        """Waits until the pipe is not full."""
         while self.is_full:
             await self._wait_for_change()
 

@@ -2,7 +2,8 @@
 
 `main.py` creates an Invocation and chooses one of three ways to run it: `run_standalone` for a command that
 creates its own event loop, `run_blocking` for a "short read", and `run` on asyncio for everything else. A
-short read is any command that needs only a few requests, one after another, on a blocking socket.
+short read is a command that needs only a few requests, one after another, on a blocking socket. Despite the
+name, that includes some uses of `exec`.
 """
 
 from collections.abc import Callable
@@ -45,13 +46,13 @@ class Invocation:
     def is_short_read(self) -> bool:
         """Whether to use `run_blocking`, as for `get pods`, or for an `exec` without stdin or a terminal."""
         options = self.session.options
-        is_short_read = self.command.is_short_read
-        # `options.v` is the level of the flag -v. `self.verbose` is whether it is above 0.
+        suits_blocking_client = self.command.is_short_read
+        # `options.v` is the verbosity level, from the flag -v.
         return (
-            is_short_read is not None
+            suits_blocking_client is not None
             and not options.v
             and not options.request_timeout
-            and is_short_read(self.session)
+            and suits_blocking_client(self.session)
         )
 
     def run_standalone(self) -> int:

@@ -26,7 +26,7 @@ def is_string(value: meta.IntOrString) -> bool:
 
 
 def value_of(value: meta.IntOrString) -> int | str:
-    """Returns the number or the string, and 0 for an empty message."""
+    """Returns the number or the string, and 0 if no field is set."""
     return value.strVal if is_string(value) else value.intVal
 
 

@@ -54,7 +54,7 @@ class ClusterImages(NodeImages):
         super().__init__(
             settings.data_dir, settings.registries, lambda: (session.masters, identity.tls_files())
         )
-        # The node's eviction thresholds. A pull fails rather than fill the disk up to them.
+        # The node's eviction thresholds. The base class fails a pull rather than fill the disk up to them.
         self.eviction = settings.eviction
         self._session = session
         self._identity = identity
@@ -94,11 +94,12 @@ class ClusterImages(NodeImages):
             report.port = self._server.port
             # A random path segment that peers must include in their URLs.
             report.secret = self._server.secret
+            # Whether peers must connect with TLS. The node has no certificate in a cluster without TLS.
             report.tls = self._identity.tls is not None
         return report
 
     def apply_tag_updates(self, orders: wire.Orders) -> set[str]:
-        """Marks the tags that have moved as outdated, so that new containers resolve them at the masters.
+        """Marks moved tags as outdated, so that new containers get the current digest from the masters.
 
         `orders` is a batch of updates from the master. An update with an `image_tag` has the name of a tag,
         and the digest to which it now points. Returns the image names by which pods may refer to these tags.
@@ -140,8 +141,8 @@ class ClusterImages(NodeImages):
                     only_folders=False,
                 ) as job,
             ):
-                # The puller's first reply describes the image. A pushed folder has the label
-                # orchestra.dev/base=node, whose value is in "base". Leaving the block cancels the download.
+                # The puller's first reply describes the image. "base" is the value of the image's label
+                # orchestra.dev/base, which is "node" for a pushed folder. Returning cancels the download.
                 return bool((await job.receive()).get("base") == labels.NODE)
         except (OSError, FormatError, ImageFailure) as error:
             # The pull will fail in the same way, and that error appears in the pod's status.

@@ -37,12 +37,12 @@ class LocalImageRecord:
         if not all(map(os.path.isdir, layers)):
             raise FileNotFoundError("a layer is missing")
         self.image = UnpackedImage(metadata["id"], layers, ImageConfig(**config), metadata["size_bytes"])
-        # The names, without directories, of the image's files and folders under DATA_DIR/images, such as its
-        # layers. Garbage collection keeps the entries with these names.
+        # The base names of the image's files and folders under DATA_DIR/images, such as those of its layers.
+        # Garbage collection keeps these files and folders.
         self.parts: list[str] = metadata["parts"]
         usage = json.loads((folder / _USAGE_FILE).read_bytes()) if (folder / _USAGE_FILE).exists() else {}
-        # Maps each name of the image, such as a tag, to a number that is higher for a later pull. A tag can
-        # move to a new image. If two records on disk then have it, it belongs to that with the higher number.
+        # Maps each name of the image, such as a tag, to a number that is higher for a later pull. After a tag
+        # has moved to a new image, two records on disk may list it. The one with the higher number owns it.
         self.names: dict[str, int] = dict(usage["names"]) if usage else {}
         # The time of the last use, in nanoseconds since the Unix epoch.
         self.used_ns = int(usage["used_ns"]) if usage else 0
@@ -57,10 +57,10 @@ class LocalImageRecord:
             self.secrets = [secret, *self.secrets[: _SECRETS_MAX - 1]]
 
     def full_name(self, name: str) -> str:
-        """Returns a name in its full form, such as docker.io/library/nginx:1 for nginx:1.
+        """Returns a name of this image in its full form, such as docker.io/library/nginx:1 for nginx:1.
 
-        Orchestra's control plane has a built-in image registry. The names of its images have no host, and are
-        returned unchanged.
+        If the image's id has no registry host, it comes from the registry that is built into Orchestra's
+        control plane. The name is then returned unchanged.
         """
         return str(parse_reference(name).qualified()) if parse_reference(self.image.id).host else name
 

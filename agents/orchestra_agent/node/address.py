@@ -84,9 +84,8 @@ async def _address_changes() -> AsyncIterator[asyncio.Event]:
     changed = asyncio.Event()
 
     def notified(message: bytes) -> None:
-        # A master on this machine may hold the floating IP address of the API. It refreshes that address
-        # twice a second, each time with a notification. Those are ignored, because it is never the node's
-        # address.
+        # A master on this machine may hold a virtual IP, at which clients reach the API. It renews that
+        # address twice a second. Those notifications are ignored, because it is never the node's address.
         if not is_about_virtual_ip(message):
             changed.set()
 
@@ -104,9 +103,9 @@ class NodeAddress:
     """The node's IP address, which its Node object reports as the InternalIP.
 
     `configured` is the address that the user has set; "" to use the source address towards the masters.
-    `former` is the node's address before the agent restarted. `idle` is false if containers from before that
-    restart are still running. An idle node that finds no address uses 127.0.0.1 after 20 s, so that its pods
-    can run.
+    `former` is the node's address before the agent restarted. `idle` means that no container from before that
+    restart is still running. If an idle node finds no address at startup, it falls back to 127.0.0.1 after
+    20 s, so that its pods can run.
     """
 
     def __init__(
@@ -127,7 +126,7 @@ class NodeAddress:
         """Determines the address when the agent starts."""
         self._set_address(await self._detect())
         if not self.assigned.is_set():
-            # A pod that shares the node's network and has containerPorts listens on this address, so its
+            # A pod with containerPorts but no network namespace of its own listens on this address, so its
             # start is delayed until `assigned` is set.
             log.warning(
                 "this machine does not have the node's address yet: pods that declare ports wait for it",
@@ -141,8 +140,8 @@ class NodeAddress:
         found = await asyncio.to_thread(source_address, self._masters)
         if found:
             return found
-        # No route to a master, or no DNS: keep the previous address if the machine still has it. But
-        # 127.0.0.1 is only a placeholder until the node has fallen back to it.
+        # No route to a master, or no DNS: keep the previous address if the machine still has it. But `value`
+        # also starts as 127.0.0.1 if no address is known, which must not count as a previous address.
         is_placeholder = self.value == LOOPBACK and not self._on_loopback
         return self.value if not is_placeholder and is_assigned(self.value) else ""
 

@@ -29,6 +29,7 @@ def open_channel(
     session: whether the channel is for a "session", the permanent stream from a node agent (Orchestra's
         kubelet) to the control plane. Such a channel pings every second, and detects a dead peer within 3 s.
     keepalive: the ping settings to use, regardless of `session`.
+    request_bytes_max: the size limit for each message that the channel sends.
     tls: None for plain text.
     Raises: UsageError for an invalid address.
     """

@@ -58,7 +58,7 @@ class Tunnel:
         await self.outbox.wait_for_room()
 
     async def finished(self) -> None:
-        """Waits until both sides have closed. Raises: ApiError."""
+        """Waits until the agent ends the stream, and discards any unread bytes. Raises: ApiError."""
         async for _ in self._outputs:
             continue
 

@@ -101,7 +101,7 @@ async def save(session: Session) -> int:
     from orchestra.cli.verbs.backup_contents import save_images_and_volumes
     from orchestra.store.replication.backups.backup import BackupWriter
 
-    # The file is created only when the first part arrives.
+    # The file is created only when the first chunk arrives.
     chunks = session.client.snapshot()
     writer: BackupWriter | None = None
     try:
@@ -116,7 +116,7 @@ async def save(session: Session) -> int:
         # The keyring is fetched after the snapshot, so that it can decrypt everything in the snapshot.
         keyring = await _fetch_keyring(session)
         await save_images_and_volumes(session, writer.annex)
-        keys = _save_keys(session, path, keyring)
+        key_path = _save_keys(session, path, keyring)
         info = await in_thread(writer.commit)
     except BaseException:
         if writer is not None:
@@ -127,7 +127,7 @@ async def save(session: Session) -> int:
     if not session.options.output:
         session.print_line(f"Snapshot saved at {path}")
     contents = _print_summary(session, resolved_path, info)
-    _remind_of_key_file(session, keys)
+    _remind_of_key_file(session, key_path)
     # `problems` lists the images and volumes that could not be saved. An incomplete backup is a failure only
     # if the user has asked for volumes.
     return 1 if contents.problems and session.options.volumes else 0
@@ -155,18 +155,18 @@ def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
 
     if not keyring.version or session.options.no_keys:
         return None
-    # Several backups may use the same --key-file. With `is_shared`, no key that the file has already is lost.
+    # Several backups may use the same --key-file. `is_shared` protects the keys that the others need.
     save_keyring(
         file_to_replace(_key_file_path(session, backup)), keyring, is_shared=bool(session.options.key_file)
     )
     return _key_file_path(session, backup)
 
 
-def _remind_of_key_file(session: Session, keys: Path | None) -> None:
-    if keys is not None and session.err.isatty():
+def _remind_of_key_file(session: Session, key_path: Path | None) -> None:
+    if key_path is not None and session.err.isatty():
         session.warn(
-            f"A restore also needs {keys}. Keep it in another place: it gives access to the Secrets and the "
-            "cluster."
+            f"A restore also needs {key_path}. Keep it in another place: it gives access to the Secrets and "
+            "the cluster."
         )
 
 
@@ -186,7 +186,7 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     # The registry stores its images in files called pieces. `piece_items` reads them for the annex.
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
-    keys = _save_keys(session, path, read_keyring(data_dir))
+    key_path = _save_keys(session, path, read_keyring(data_dir))
     info = saved.info
     uncommitted = saved.uncommitted
     if not session.options.output:
@@ -200,7 +200,7 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
             )
         session.print_line(committed)
     _print_summary(session, resolved_path, info, {"member": saved.name, "uncommitted": uncommitted})
-    _remind_of_key_file(session, keys)
+    _remind_of_key_file(session, key_path)
     return 0
 
 
@@ -253,9 +253,9 @@ async def restore(session: Session) -> int:
     from orchestra.cli.verbs.backup_contents import restore_images
     from orchestra.store.replication.backups.backup import check_backup
 
-    # Several masters must restore the same backup, so "the newest in a folder" is not precise enough for
-    # them.
-    async with local_backup(session, must_be_named=len(_initial_master_names(session)) > 1) as path:
+    # If several masters are restored, a folder is refused: each might find a different newest backup in it.
+    has_several_masters = len(_initial_master_names(session)) > 1
+    async with local_backup(session, must_be_named=has_several_masters) as path:
         bootstrap = _new_cluster_identity(session, check_backup(path).hash)
         info = _make_data_dir(session, path, bootstrap)
         restore_images(path, Path(options.data_dir))
@@ -303,15 +303,15 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     from orchestra.store.replication.backups.backup import copy_without, restore_backup, store_in_backup
 
     data_dir = Path(session.options.data_dir)
-    store = store_in_backup(path)
+    saved_store = store_in_backup(path)
     # `read_trust` returns the store's record of its CA certificates and of which resources are encrypted, or
     # None for an open cluster. So the first branch is for a restore with keys, or one that needs none.
-    trust = backup_keys.read_trust(store) if session.options.no_keys else None
+    trust = backup_keys.read_trust(saved_store) if session.options.no_keys else None
     if not trust:
         # The default key file, FILE.keys, applies only if the argument is the backup file itself, and not a
         # folder or an S3 URL. `restored_keys` returns None for an open cluster.
         has_key_file = session.options.key_file or path == _file_argument(session)
-        keys = backup_keys.restored_keys(store, _key_file_path(session, path) if has_key_file else None)
+        keys = backup_keys.restored_keys(saved_store, _key_file_path(session, path) if has_key_file else None)
         # `SystemDisk` is the real file system.
         info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
     elif len(_initial_master_names(session)) > 1:

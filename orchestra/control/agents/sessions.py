@@ -54,7 +54,8 @@ class SessionTable:
     async def reserve_name(self, register: agent.Register) -> str:
         """Makes a node's name available to a registering agent. Returns "", or the reason why it cannot.
 
-        An older session of the same agent, or of its predecessor on the same machine, is ended first.
+        An older session of the same agent, or of an earlier agent on the same data directory, is ended first.
+        The name is not held for the caller, which must call `add` before it awaits anything else.
         """
         if len(self._sessions) >= SESSIONS_MAX:
             return f"this master already serves {SESSIONS_MAX} agents"
@@ -75,8 +76,8 @@ class SessionTable:
                 f'another agent named "{register.name}" is connected: give this one a name of its own '
                 "(--name), or stop the other"
             )
-        # If the same agent process has reconnected, the end of its old session must not be taken as a sign
-        # that the agent has stopped. `is_replaced` prevents that.
+        # If the same agent process has reconnected, `is_replaced` keeps the leader from concluding that the
+        # agent has stopped when the old session ends.
         old.is_replaced = old.instance == register.instance
         old.outbox.close(Unavailable("the agent has dialled again: this session is over"))
         if not await old.wait_until_ended(REPLACE_SECONDS):

@@ -9,5 +9,5 @@ Its callers are the web dashboard, `orchestra why` (which explains one object's 
   `cluster_index.py` keeps the results. `cards.py` summarizes each node, workload and PersistentVolumeClaim.
   `overview.py` streams those summaries to callers, and `publisher.py` tells it when they have changed.
 - The cause of a problem: `why/`, and `route_checks/` for Ingresses, Gateways and Services.
-- The past: `history/` has the usage and the events of the last 24 hours.
+- The past: `history/` has the resource usage and the events of the last 24 hours.
 """

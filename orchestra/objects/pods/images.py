@@ -1,7 +1,7 @@
 """Helpers for the container images of pods: their names, pull secrets, and the progress of pulls.
 
-The scheduler and the node agent (Orchestra's kubelet) look up a pod's images. The command line shows the
-progress of pulls, which it reads from the status message of a waiting container.
+The scheduler and the node agent (Orchestra's kubelet) call `images_of`. The agent reports the progress of a
+pull in the status message of the waiting container, from which the command line reads it.
 """
 
 import re

@@ -1,8 +1,9 @@
 """Exact quantities by resource name, for the arithmetic of ResourceQuotas and LimitRanges.
 
 `meta.Quantity` is the API's protobuf message, which holds a text such as "500m". `Quantity` is the parsed
-number: `nanos` is the amount in billionths, and `value()` rounds it up to whole units. It also has a format
-for printing: decimal (M, G) from `Quantity(nanos)` and `quantity_of`, or binary from `quantity_of_bytes`.
+number: `nanos` is the amount in billionths, and `value()` rounds it up to whole units. `Quantity(nanos)` and
+`quantity_of` give a quantity that prints with decimal suffixes (M, G), and `quantity_of_bytes` one that
+prints with binary suffixes (Mi, Gi).
 """
 
 from collections.abc import Mapping

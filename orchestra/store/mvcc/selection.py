@@ -16,7 +16,7 @@ _SORT_KEYS = tuple(map(attrgetter, ("key", "version", "create_revision", "mod_re
 def build_range_result(request: Range, kvs: Iterable[KeyValue], count: int, revision: int) -> RangeResult:
     """Returns the result of a request. `kvs` are all keys in its range, ascending; `count` is their number.
 
-    Sorting is stable. Without filters and sorting, only the returned keys are read from `kvs`.
+    Sorting is stable. If the request needs neither filters nor sorting, `kvs` is read only up to the limit.
     """
     if request.count_only:
         return RangeResult(revision, (), count)

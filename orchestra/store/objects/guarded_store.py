@@ -1,4 +1,4 @@
-"""Wraps the key-value store for the code that stores API objects, with deadlines, API errors and fencing.
+"""Wraps the key-value store for the code that stores API objects, with deadlines, API errors and guards.
 
 The store has etcd's data model: revisions, ranges, transactions and leases (which are no Lease objects).
 
@@ -180,8 +180,8 @@ class GuardedStore:
         if result.succeeded:
             return CommitResult(result.revision, succeeded=True)
         if self.guards:
-            guarded = result.responses[-1]
-            if not (isinstance(guarded, TxnResult) and guarded.succeeded):
+            guards_result = result.responses[-1]
+            if not (isinstance(guards_result, TxnResult) and guards_result.succeeded):
                 raise Unavailable(NOT_THE_LEADER, retry_after_ms=RETRY_AFTER_MS, not_done=True)
         current_kvs = [
             (response.kvs[0] if response.kvs else None)
@@ -193,7 +193,7 @@ class GuardedStore:
     async def holds(self, compare: Sequence[Compare]) -> bool:
         """Returns whether the comparisons hold now, without writing.
 
-        Raises: Unavailable, DeadlineExceeded.
+        Raises: Unavailable (also when `compare` is not empty and a guard does not hold), DeadlineExceeded.
         """
         try:
             return not compare or (await self.commit(compare, ops=())).succeeded

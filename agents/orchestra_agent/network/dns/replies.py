@@ -22,7 +22,7 @@ class ReplyCache:
     """Encoded replies by query. It evicts nothing: `responder.py` clears it if `size_bytes` is too large."""
 
     def __init__(self) -> None:
-        # The replies, without their ids. Readers keep a reference to this dictionary, so do not reassign it.
+        # The replies, without their ids. Other modules keep a reference to this dictionary: do not rebind it.
         self.by_query: dict[QueryKey, bytes] = {}
         # Maps `hash(dependency)` to the queries whose replies depend on it. Storing only the hash, and a
         # single query without a list, saves memory. A hash collision is harmless: it removes a reply too

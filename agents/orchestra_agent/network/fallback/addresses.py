@@ -30,7 +30,7 @@ from orchestra_agent.node.address import is_assigned
 
 # The most ports that one agent serves at loopback addresses, over all Services.
 PORTS_MAX: Final = 512
-# Substitute ports lie below `PORT_RANGE_DEFAULT`, from which the agent allocates ports to containers, so that
+# Substitute ports lie below those that the agent allocates to containers (by default 20000-29999), so that
 # the two do not collide. Port 80 becomes 18080.
 _SUBSTITUTES: Final = range(18_000, 20_000)
 
@@ -146,14 +146,14 @@ class LoopbackAddresses:
                     taken = {*assignment.substitutes.values(), *(each.port for each in ports.values())}
                     assignment.substitutes[name] = self._choose_substitute(own, taken)
             # Until there is an endpoint, it is unknown whether the Service's own pods need the port, so the
-            # proxy does not take it. But Orchestra can scale an idle workload to zero, and start it at the
-            # next connection. For such a workload (`service_may_sleep`), the proxy must listen to notice it.
+            # proxy does not take it. The exception is a workload that Orchestra scales to zero while it is
+            # idle (`service_may_sleep`): the proxy must listen, because the next connection starts its pods.
             elif error != errno.EADDRINUSE and (
                 any(each.endpoints for each in slices) or service_may_sleep(slices)
             ):
                 pod_hosts |= {place.host for place in awaited if is_same_port(place, own)}
-                # `pod_hosts` are the addresses at which pods need this port. The proxy waits until one is in
-                # use, or it might keep the pod from binding. `bind_error` is a trial bind's errno, or 0.
+                # `pod_hosts` are the addresses at which pods need this port. The proxy listens only after a
+                # pod has bound it, so as not to block that pod. `bind_error` is a trial bind's errno, or 0.
                 bind_errors = {bind_error(host, own.port, own.protocol) for host in pod_hosts}
                 if pod_hosts and errno.EADDRINUSE not in bind_errors:
                     plan.waits_for_pod = True
@@ -218,7 +218,7 @@ def _preferred_low_bytes(service: core.Service) -> int:
     try:
         return int(ip_address(service.spec.clusterIP)) & 0xFFFF
     except ValueError:
-        # The Service is headless, or comes from a master of version 0.3.0, which allocates no cluster IPs.
+        # The Service is headless, or the control plane runs Orchestra 0.3.0, which allocates no cluster IPs.
         return zlib.crc32(f"{service.metadata.namespace}/{service.metadata.name}".encode()) & 0xFFFF
 
 

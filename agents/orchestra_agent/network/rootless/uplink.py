@@ -38,10 +38,10 @@ _SUBNET: Final = IPv4Network("169.254.79.0/24")
 # By slirp4netns' convention, its virtual router has the address .2 of the subnet, and the tap device .100.
 _ROUTER = _SUBNET[2]
 ADDRESS = _SUBNET[100]
-# slirp4netns handles one packet at a time, so a large MTU is several times as fast. But with the tunnel,
-# packets have to fit the machine's real network.
+# The tap device's MTU. slirp4netns handles one packet at a time, so a large MTU is several times as fast. But
+# VXLAN packets travel on to other machines, so with the tunnel they have to fit Ethernet's MTU.
 _MTU = 65520
-_TUNNEL_MTU = 1500
+_MTU_WITH_TUNNEL = 1500
 _START_TIMEOUT_SECONDS: Final = 30.0
 # slirp4netns relays a packet for its router's address to the machine's 127.0.0.1. These rules drop the pods'
 # packets to the whole subnet, so that pods cannot reach the machine's loopback in that way.
@@ -57,7 +57,7 @@ def start(namespace: int, exit_fd: int, *, with_tunnel: bool) -> "subprocess.Pop
     """
     # `call_in` calls a function, with the remaining arguments, inside the network namespace.
     netns.call_in(namespace, nftables.commit, [_BLOCK_SUBNET_RULES])
-    mtu = _TUNNEL_MTU if with_tunnel else _MTU
+    mtu = _MTU_WITH_TUNNEL if with_tunnel else _MTU
     with tempfile.TemporaryDirectory() as folder:
         api_socket = f"{folder}/api"
         flags = [f"--mtu={mtu}"]
@@ -117,6 +117,7 @@ def _forward_tunnel_port(api_socket: str) -> None:
 def _configure_tap_device(mtu: int) -> None:
     with Rtnetlink() as kernel:
         link = kernel.link(_DEVICE).ifindex
+        # Without this, the kernel refuses to route packets for 127.x.y.z through the device.
         devices.set_sysctl(f"ipv4/conf/{_DEVICE}/route_localnet", 1)
         kernel.set_up(link, mtu=mtu)
         kernel.add_address(link, ADDRESS)

@@ -4,10 +4,10 @@ This is part of the node agent, Orchestra's kubelet. The pod's worker (`pods/wor
 the instructions of the pod's state machine. Before the container runtime creates the sandbox, the pod waits
 for its volumes, and if necessary for the node's IP address and for the node's lease.
 
-The lease is not a Lease object, but the control plane's promise not to replace the node's pods for some time.
-A pod with the annotation `orchestra.dev/at-most-one: "true"`, which Orchestra's StatefulSet controller sets,
-is "leased": it is stopped when the lease expires, so that it cannot still run on an unreachable node when its
-replacement starts.
+The lease is not a Lease object. It is the control plane's promise that, for some time, it will start no
+replacements for the node's pods. A pod with the annotation `orchestra.dev/at-most-one: "true"`, which
+Orchestra's StatefulSet controller sets, is "leased": it is stopped when the lease expires, so that it cannot
+still run on an unreachable node when its replacement starts.
 
 RuntimeLost means that the container runtime's process has ended, and every container with it. MailboxClosed
 means that the queue of events for the pod's state machine has been closed.
@@ -48,7 +48,8 @@ class PodSandbox:
     directory: the pod's directory on the node.
     allocated: returns the pod's manifest with the resources that the node has allocated to it.
     send: delivers an event to the pod's state machine.
-    volume_failed: called with the reason why a volume is not ready, for the pod's status. The wait goes on.
+    volume_failed: called with the reason why a volume is not ready, for the pod's status. `open` keeps
+        waiting for that volume.
     leased: whether the pod is already running under the node's lease, after a restart of the agent.
     """
 
@@ -77,8 +78,8 @@ class PodSandbox:
     async def open(self, network: NetworkAttachment) -> None:
         """Opens the sandbox, and sends SandboxOpened or SandboxFailed. Raises: RuntimeLost, MailboxClosed.
 
-        `network` has the pod's IP addresses and ports. Its `connect` attaches the pod's network namespace to
-        the pod network.
+        `network` has the pod's IP addresses, and each container's ports. Its `connect` attaches the pod's
+        network namespace to the pod network.
         """
         try:
             if await self._open(network):
@@ -116,8 +117,8 @@ class PodSandbox:
         # sandbox has mounted the tmpfs volumes.
         if not await self._volumes.prepare(self._volume_failed):
             return False
-        # A pod without its own network namespace listens on the node's IP address, so it needs that address
-        # if any of its containers declares a port.
+        # A pod has no network namespace of its own if it has hostNetwork, or if the node has no pod network.
+        # It then listens on the node's IP address, so it needs that address if any container declares a port.
         if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
         if needs_lease(self.pod):
@@ -129,7 +130,7 @@ class PodSandbox:
         dns = ClusterDns(node_network.nameserver if network.has_cluster_ips else "", node_network.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.tmpfs_volumes(), limits, leased=self.leased)
         if has_user_namespace(self.pod.spec):
-            spec = _with_user_namespace(spec, self._directory.user_ids)
+            spec = _with_user_namespace(spec, record_file=self._directory.user_ids)
         await runtime.open_sandbox(spec)
         if not network.has_own_namespace:
             # If the pod cannot reach cluster IPs, this writes the names of Services into its /etc/hosts, as a

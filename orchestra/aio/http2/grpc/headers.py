@@ -67,7 +67,7 @@ class RequestHeaders:
         # The compression of the request messages.
         self.encoding = b"identity"
         self.accepts_gzip = False
-        # None for a gRPC call. For any other request, the HTTP error to send if no other handler serves it.
+        # None for a gRPC call. For any other request, the error to send if the server serves only gRPC.
         self.rejection: HttpRejection | None = _UNSUPPORTED_MEDIA_TYPE
         for name, value in self._fields:
             if name == b"content-type":
@@ -166,17 +166,17 @@ def trailers_block(code: Code, details: str, metadata: Metadata) -> bytes:
     if code is Code.OK and not details and not metadata:
         return OK_TRAILERS_BLOCK
     try:
-        others = to_fields(metadata)
+        metadata_fields = to_fields(metadata)
     except ValueError as error:
         # The call must end with some status, so report the invalid metadata as an error.
         code = Code.INTERNAL
         details = f"metadata that HTTP cannot carry: {error}"
-        others = []
+        metadata_fields = []
     fields = [(b"grpc-status", b"%d" % code.value)]
     if details:
         # gRPC requires the text to be percent-encoded.
         fields.append((b"grpc-message", encode_message(details)))
-    return encode((*fields, *others))
+    return encode((*fields, *metadata_fields))
 
 
 class ResponseHeaders:
@@ -221,10 +221,13 @@ class Trailers:
         `first` means gRPC's Trailers-Only response: this is the first block, and so it also has `:status`.
         Raises: StreamFailure.
         """
-        others = response_fields(fields)[1] if first else trailer_fields(fields)
-        values = dict(others)
+        if first:
+            _http_status, regular_fields = response_fields(fields)
+        else:
+            regular_fields = trailer_fields(fields)
+        values = dict(regular_fields)
         number = values.get(b"grpc-status", b"")
-        self.metadata = from_fields(others)
+        self.metadata = from_fields(regular_fields)
         self.details = decode_message(values.get(b"grpc-message", b""))
         try:
             self.code = Code(int(number)) if number else Code.UNKNOWN

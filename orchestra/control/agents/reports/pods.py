@@ -57,7 +57,7 @@ WRITES_AT_ONCE: Final = 256
 PENDING_MAX: Final = 20_000
 # How many mirror pods a restricted agent may create (see `PodReportWriter.__init__`).
 MIRRORS_MAX: Final = 256
-_RETRIED: Final = (Unavailable, DeadlineExceeded, TooManyRequests, InternalError)
+_TRANSIENT_ERRORS: Final = (Unavailable, DeadlineExceeded, TooManyRequests, InternalError)
 
 
 class PodReportWriter:
@@ -91,10 +91,11 @@ class PodReportWriter:
         self._pending: dict[str, agent.PodReport] = {}
         # The uids of pods whose report is being written, or waits to be tried again.
         self._writing: set[str] = set()
+        # The retry delays of pods whose last write has failed, by uid.
         self._backoffs: dict[str, Backoff] = {}
         # The tasks that hold one of the write slots.
         self._slot_holders: set[object] = set()
-        self._proxy_writes = asyncio.Lock()
+        self._ingress_proxy_lock = asyncio.Lock()
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -187,7 +188,7 @@ class PodReportWriter:
                 backoff = self._backoffs.setdefault(
                     uid, Backoff(initial_ms=50, limit_ms=2000, rng=self._objects.rng)
                 )
-                # Another worker runs `_step` during this sleep.
+                # This sleeps, and lets another task take over the loop of `_step` calls (see `run`).
                 await sleep_with_replacement(backoff.next_ms() / 1000)
         finally:
             self._writing.discard(uid)
@@ -213,7 +214,7 @@ class PodReportWriter:
             await yield_if_due()
             await self._write(report)
         except ApiError as error:
-            if error.is_from_review or isinstance(error, _RETRIED):
+            if error.is_from_review or isinstance(error, _TRANSIENT_ERRORS):
                 is_first_rejection = error.is_from_review and report.uid not in self._backoffs
                 write_log = log.warning if is_first_rejection else log.debug
                 write_log("cannot write a pod report yet", node=self._node, pod=report.name, why=error)
@@ -230,10 +231,10 @@ class PodReportWriter:
         return True
 
     async def _write(self, report: agent.PodReport) -> None:
-        if self._is_proxy(report):
-            # When the proxy's pod is replaced, the old and the new pod report at about the same time. Both
-            # have the same mirror pod name, so their writes must stay in order.
-            async with self._proxy_writes:
+        if self._is_for_ingress_proxy(report):
+            # When the ingress proxy's pod is replaced, the old and the new pod report at about the same time.
+            # Both have the same mirror pod name, so their writes must stay in order.
+            async with self._ingress_proxy_lock:
                 # EXEMPT is the API server's own identity, marked as exempt from admission.
                 with authors.writing_as(authors.EXEMPT):
                     await self._write_mirror(report)
@@ -251,7 +252,7 @@ class PodReportWriter:
         else:
             await self._write_status(report)
 
-    def _is_proxy(self, report: agent.PodReport) -> bool:
+    def _is_for_ingress_proxy(self, report: agent.PodReport) -> bool:
         """Whether a report is for one of the static pods that run the node's ingress proxy.
 
         They are named orchestra-proxy-NODE and, for a helper on rootless nodes, orchestra-relay-NODE. Their
@@ -299,7 +300,8 @@ class PodReportWriter:
     def _check_mirror(self, mirror: core.Pod, report: agent.PodReport) -> None:
         """Checks that the node may create this mirror pod. Raises: Forbidden.
 
-        Without this check, a node could start pods on other nodes, and have any Secret or volume sent to it.
+        Without this check, a node could start pods on other nodes. It could also gain access to any Secret or
+        volume, by creating a mirror pod that refers to it.
         """
         metadata = mirror.metadata
         has_reported_name = (metadata.namespace, metadata.name) == (report.namespace, report.name)

@@ -27,6 +27,7 @@ from orchestra.store.informer import latest
 # A function that returns the IP address and the API port of each reachable master.
 ApiEndpoints = Callable[[], Awaitable[Sequence[tuple[str, int]]]]
 
+_NAMESPACE = KUBERNETES_SERVICE_KEY[0]
 _LABELS = {"component": "apiserver", "provider": "kubernetes"}
 _PORT_NAME = "https"
 _PORT = 443
@@ -35,7 +36,7 @@ _POLL_AGAIN = ReconcileResult(requeue_after_ns=NS_PER_SECOND)
 
 
 def _metadata() -> meta.ObjectMeta:
-    return meta.ObjectMeta(namespace=KUBERNETES_SERVICE_KEY[0], name=KUBERNETES, labels=_LABELS)
+    return meta.ObjectMeta(namespace=_NAMESPACE, name=KUBERNETES, labels=_LABELS)
 
 
 def _subsets(masters: Sequence[tuple[str, int]]) -> list[core.EndpointSubset]:
@@ -57,7 +58,8 @@ class KubernetesServiceReconciler:
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
         # The random generator adds jitter to the delays of retries.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
-        # `OwnWrites` writes objects, and can wait until the informers' caches show those writes.
+        # `OwnWrites` writes objects, and records each write under a work queue key. `wait_until_cached` then
+        # waits until the informers' caches show that key's writes.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters
         self.informers = (
@@ -76,11 +78,7 @@ class KubernetesServiceReconciler:
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         # The keys below are those of the Service and its Endpoints, of the default ServiceCIDR, and of the
         # namespace `default`. `latest` returns the new object, or the old one after a deletion.
-        if key_of(latest(old, new)) in (
-            KUBERNETES_SERVICE_KEY,
-            ("", KUBERNETES),
-            ("", KUBERNETES_SERVICE_KEY[0]),
-        ):
+        if key_of(latest(old, new)) in (KUBERNETES_SERVICE_KEY, ("", KUBERNETES), ("", _NAMESPACE)):
             self.queue.add(KUBERNETES_SERVICE_KEY)
 
     async def reconcile(self, key: Key) -> ReconcileResult:

@@ -58,7 +58,7 @@ class SurveyResult:
 
 @dataclass(frozen=True, slots=True)
 class SleepState:
-    """The state of a workload that one plan passes to the next. It is only in the leader's memory."""
+    """What the controller remembers of a workload between calls of `plan`. It is kept only in memory."""
 
     # When the workload was last known to be in use or not ready. While it sleeps, this is instead the time
     # at which it was scaled to zero.
@@ -82,7 +82,7 @@ class SleepObserved:
     # The idle time after which it should sleep, from its annotation. 0 turns scale to zero off for it.
     idle_ns: int
     is_asleep: bool = False
-    # Whether a Service with a cluster IP selects its pod template.
+    # Whether a Service with a cluster IP selects its pod template, so that a connection could wake it.
     is_reachable: bool = True
     # The Services that select some of its pods but not its template, and so could not wake it.
     partial_services: Sequence[str] = ()
@@ -98,7 +98,7 @@ class SleepObserved:
     is_used: bool = False
     # Whether it has pods that are not being deleted.
     has_pods: bool = True
-    # Whether the EndpointSlices still list its pods as ready. They lag behind the decision to withdraw them.
+    # False once the EndpointSlices show its pods as not ready, some time after its endpoints are withdrawn.
     is_listed: bool = True
     # The result of a survey, if one has arrived since the last plan.
     survey_result: SurveyResult | None = None
@@ -132,7 +132,7 @@ def plan(observed: SleepObserved, state: SleepState, now_ns: int) -> SleepPlan:
     if observed.is_used:
         state = SleepState(now_ns)
     elif observed.survey_result is not None and state.is_survey_pending:
-        state = _after_survey(state, observed.survey_result, observed.idle_ns, now_ns)
+        state = _after_survey(state, observed.survey_result, required_idle_ns=observed.idle_ns, now_ns=now_ns)
     if state.failed_surveys >= FAILED_SURVEYS_BEFORE_EVENT:
         obstacle = (
             f"{_nodes_phrase(state.silent_nodes, 'does', 'do')} not say whether its Services are in use"
@@ -143,7 +143,7 @@ def plan(observed: SleepObserved, state: SleepState, now_ns: int) -> SleepPlan:
             replace(state, idle_surveys=0, is_survey_pending=False), replan_at_ns=due_ns, obstacle=obstacle
         )
     if state.idle_surveys and observed.is_listed:
-        # The second survey counts only if it starts after the slices show the withdrawal.
+        # The second survey counts only if it starts after the EndpointSlices show the pods as not ready.
         return SleepPlan(replace(state, idle_surveys=1, is_survey_pending=False))
     if state.idle_surveys >= 2:
         return SleepPlan(replace(state, idle_since_ns=now_ns), SleepAction.SLEEP)
@@ -166,8 +166,8 @@ def is_wake_intercepted(hook: WebhookLike, kind: Kind, namespace_labels: Mapping
     )
 
 
-def _after_survey(state: SleepState, result: SurveyResult, idle_ns: int, now_ns: int) -> SleepState:
-    """Returns the state after a survey's result. `idle_ns` is the idle time that the workload requires."""
+def _after_survey(state: SleepState, result: SurveyResult, required_idle_ns: int, now_ns: int) -> SleepState:
+    """Returns the state after a survey's result."""
     if result.silent_nodes:
         wait_ns = min(RETRY_NS << min(state.failed_surveys, 16), RETRY_NS_MAX)
         return SleepState(
@@ -176,7 +176,7 @@ def _after_survey(state: SleepState, result: SurveyResult, idle_ns: int, now_ns:
             silent_nodes=result.silent_nodes,
             retry_at_ns=now_ns + wait_ns,
         )
-    if result.idle_ns < idle_ns:
+    if result.idle_ns < required_idle_ns:
         return SleepState(max(state.idle_since_ns, now_ns - result.idle_ns))
     return SleepState(state.idle_since_ns, state.idle_surveys + 1)
 

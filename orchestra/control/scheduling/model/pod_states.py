@@ -1,6 +1,7 @@
-"""The scheduler's helpers for Pod objects: which updates matter, recent failures, and the pod's status.
+"""The scheduler's helpers for Pod objects.
 
-The scheduler uses them to filter informer events, and to report that a pod is unschedulable.
+They filter informer events, compute how long to avoid a node on which a pod has failed, and mark a pod as
+unschedulable.
 """
 
 from typing import Final

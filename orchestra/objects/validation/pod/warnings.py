@@ -98,8 +98,8 @@ def _port_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     by_name: dict[str, str] = {}
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):
-            for number, port in enumerate(container.ports):
-                field_path = f"{path}.{field}[{index}].ports[{number}]"
+            for port_index, port in enumerate(container.ports):
+                field_path = f"{path}.{field}[{index}].ports[{port_index}]"
                 protocol = port.protocol or "TCP"
                 if port.hostIP and not port.hostPort:
                     numbers = f"HostPort:0 ContainerPort:{port.containerPort}"
@@ -134,7 +134,7 @@ def _volume_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     for field, _ in source.ListFields():
         if field.name not in _SUPPORTED_VOLUMES:
             yield unavailable_volume_warning(path, field.name)
-    # The volume's files overlap if their paths are equal, or if one is a parent directory of another.
+    # This warns if two files of the volume have the same path, or if one's path is a parent of the other's.
     yield from overlap_warnings(volume, path)
     claim = source.ephemeral.volumeClaimTemplate.spec
     yield from fractional_byte_warnings(
@@ -210,11 +210,11 @@ def _security_warnings(spec: core.PodSpec, container: core.Container, path: str)
     if run_as_non_root and context.HasField("runAsUser") and context.runAsUser == 0:
         message = "the container may not run as root, and runAsUser is 0: it cannot start"
         yield Violation(f"{path}.securityContext", message)
-    # In Orchestra, a container may omit `image`, and then runs a program that is installed on the node. With
-    # an unknown capability, such a container fails to start. A container with an image ignores it.
-    effect = "it has no effect" if container.image else "the container cannot start"
     for field, warning in restrictions.ignored_in_container(container):
         yield Violation(f"{path}.{field}", warning)
+    # In Orchestra, a container may omit `image`, and then runs a program that is installed on the node. An
+    # unknown capability keeps such a container from starting, but is ignored for a container with an image.
+    effect = "it has no effect" if container.image else "the container cannot start"
     for list_name, capabilities in (
         ("add", container_context.capabilities.add),
         ("drop", container_context.capabilities.drop),

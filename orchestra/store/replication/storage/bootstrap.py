@@ -41,12 +41,12 @@ def single_member(
 
 
 def several_members(members: Mapping[str, Sequence[str]], name: str, token: str = "") -> Bootstrap:
-    """Returns the Bootstrap for member `name` of a new cluster. Each member calls this with the same list.
+    """Returns the Bootstrap for member `name` of a new cluster.
 
-    `members` maps each name to its peer addresses. The ids are hashes of that list, so that all members
-    compute the same ids. A different `token` gives a cluster of the same members different ids.
+    `members` maps each name to its peer addresses. Every member must pass the same `members` and `token`,
+    because the ids are hashes of them. A different `token` gives a cluster of the same members different ids.
 
-    Raises: OrchestraError if `name` is not in the list, or two members share an address.
+    Raises: OrchestraError if `name` is not in `members`, or two members share an address.
     """
     if name not in members:
         raise OrchestraError(

@@ -94,13 +94,14 @@ class HAProxyController:
         Raises: ProxyError, OSError.
         """
         # Copy the mappings, because threads read them while the caller may change its own.
-        tables = (
-            dict(desired.listeners),
-            dict(desired.hosts),
-            dict(desired.certificates),
-            dict(desired.endpoints),
+        desired = DesiredConfig(
+            listeners=dict(desired.listeners),
+            hosts=dict(desired.hosts),
+            certificates=dict(desired.certificates),
+            endpoints=dict(desired.endpoints),
+            sources=desired.sources,
+            scale_to_zero_ports=desired.scale_to_zero_ports,
         )
-        desired = DesiredConfig(*tables, desired.sources, desired.scale_to_zero_ports)
         async with self._lock:
             await self._load()
             if len(self._rejected) > _REJECTED_MAX:
@@ -171,7 +172,8 @@ class HAProxyController:
         """
         while True:
             plan = await asyncio.to_thread(self._planner.plan, desired, self._rejected)
-            # The spare sections' own configuration lines have no text from users, so they need no check.
+            # MIN_SPARE_BACKENDS is keyed by the configuration lines of each kind of spare section. These have
+            # no text from users, so they need no check.
             spare_section_snippets = MIN_SPARE_BACKENDS.keys()
             snippets = plan.snippets - self._accepted - spare_section_snippets
             pems = [
@@ -232,7 +234,7 @@ class HAProxyController:
         self._pems = pems
 
     async def _reload_if_stale(self) -> bool:
-        """Reloads a HAProxy that differs from the folder. Returns whether one runs. Raises: ProxyError."""
+        """Reloads HAProxy if its stamp is not the folder's. Returns whether it runs. Raises: ProxyError."""
         running = await self._runtime_api.stamp()
         if running is not None and self._state is not None and running != self._stamp:
             await self._runtime_api.reload()
