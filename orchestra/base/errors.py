@@ -55,7 +55,7 @@ class UsageError(OrchestraError):
 
 
 class Reported(OrchestraError):
-    """A command has failed for some of its items. `lines` has the error message for each of those."""
+    """A CLI command has failed. `lines` are its error messages, already formatted for printing."""
 
     def __init__(self, lines: Sequence[str]) -> None:
         super().__init__("\n".join(lines))
@@ -75,8 +75,8 @@ class ApiError(OrchestraError):
     # Whether an admission webhook or an admission policy caused the error. Controllers may retry such a write
     # unchanged, because the webhook may recover or the policy may be edited.
     is_from_review = False
-    # For an error of an admission webhook: the fields of the Status object, which the REST API returns
-    # unchanged.
+    # For an error of an admission webhook: ready-made fields of a Kubernetes Status, such as `message` and
+    # `code`. The REST API then responds with these, instead of deriving them from the other attributes.
     given_status: dict[str, object] | None = None
     # True if `message` was generated from `violations` by the function `invalid` below. Code that edits the
     # violations may then generate it again, without losing a hand-written message.
@@ -220,7 +220,7 @@ def invalid(kind: str, name: str, violations: Sequence[Violation]) -> Invalid:
 
 
 def too_many_values(subject: str, limit: int) -> TooLarge:
-    """Returns the error for a body or an object with more fields and items than the limit."""
+    """Returns the error for a request or an object that has over `limit` fields and list items in total."""
     return TooLarge(f"Request entity too large: {subject} has more than {limit} values")
 
 

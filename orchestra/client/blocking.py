@@ -7,9 +7,9 @@ and the command falls back to `Client` for everything else.
 A master is an API server of the cluster. In the gRPC metadata of a response, it sends warnings for the user
 under the key WARNING, and its clock's time under MASTER_TIME.
 
-A kind is given as a `Kind` or as a resource name. The type variable `ObjectOrAnyT` is the class of a `Kind`'s
-objects, or `Any` for a name. The `api.Encoded*` messages have the wire format of the normal requests and
-responses, but can be imported without the protobuf classes of all kinds.
+A kind is given as a `Kind` or as a resource name such as "pods". The type variable `ObjectOrAnyT` is the
+class of a `Kind`'s objects, or `Any` for a name. The `api.Encoded*` messages are wire-compatible with those
+that `Client` uses. They are faster to import, because they do not need the protobuf classes of all kinds.
 """
 
 import time
@@ -196,6 +196,6 @@ def _decode(kind: Kind | str, encoded: api.EncodedObject) -> Any:
     from orchestra.client.custom_forms import from_message
     from orchestra.pb.api_v1_custom_pb2 import CustomObject
 
-    # This is a custom resource. It is returned as a dictionary if `kind` is a string, and otherwise as a
-    # `ParsedObject`, which has a `metadata` message like a built-in object.
+    # This is a custom resource. `from_message` returns a dictionary if `kind` is a string, and otherwise an
+    # object that has a `metadata` message, as built-in objects do.
     return from_message(CustomObject.FromString(field.data), kind)

@@ -31,9 +31,10 @@ def remedy(missing_controllers: Sequence[str], proc_cgroups: str, command_line: 
         word.startswith("cgroup_disable=") and "memory" in word.partition("=")[2].split(",")
         for word in command_line.split()
     )
+    is_raspberry_pi = bool(file)
     # Newer kernels omit disabled controllers from /proc/cgroups. If "memory" is absent, it counts as disabled
     # if the command line says so, or on a Raspberry Pi, where that is the default.
-    is_disabled = enabled["memory"] == "0" if "memory" in enabled else (is_disabled_by_flag or bool(file))
+    is_disabled = enabled["memory"] == "0" if "memory" in enabled else is_disabled_by_flag or is_raspberry_pi
     if "memory" not in missing_controllers or not is_disabled:
         return ""
     where = f"the line in {file}" if file else "the kernel's command line"

@@ -89,8 +89,8 @@ async def hibernate_when_idle(
 
 def _route_files(cluster: ResumableCluster) -> list[Path]:
     """Returns the files in which the agents store their routes. Each exists only while there are routes."""
-    # `data_dir/NAME` is an agent's data directory, and `kept/proxy` is the path of that file within it.
-    return [cluster.data_dir / name / "kept" / "proxy" for name in cluster.agents]
+    agent_data_dirs = [cluster.data_dir / name for name in cluster.agents]
+    return [directory / "kept" / "proxy" for directory in agent_data_dirs]
 
 
 def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Sequence[Path]) -> NoReturn:
@@ -105,7 +105,7 @@ def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Seque
         file.seek(0)
         # The cluster's descriptors are those of its lock files and of the pipes to its processes.
         descriptors = [file.fileno(), *cluster.descriptors()]
-        # The members are the cluster's processes.
+        # The members are the cluster's processes. The waiter resumes `up` when one of them exits.
         pids = ",".join(str(member.pid) for member in cluster.members())
         # The argument "orchestra up" is there only to be seen in the output of `ps`.
         waiter = [sys.executable, "-I", "-S", "-X", "utf8", str(_WAITER), "orchestra up", pids]

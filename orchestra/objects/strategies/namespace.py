@@ -5,7 +5,8 @@ A Namespace is a scope for object names. Deleting it deletes all objects in it. 
 
 Orchestra serves both the Kubernetes REST API and a gRPC API of its own. An error that is reported through
 `errors.lenient` fails a REST write, but is only a warning over gRPC, where earlier releases accepted the
-value. `errors.with_kubernetes_reason` gives an error the reason that kube-apiserver would report for it.
+value. `errors.with_kubernetes_reason` sets the cause type (such as FieldValueInvalid) that kube-apiserver
+reports for an error, where that differs from Orchestra's own.
 """
 
 import re
@@ -47,7 +48,7 @@ class Finalize(Subresource[core.Namespace]):
     # As in Kubernetes, a REST write of this subresource also updates the labels, annotations, finalizers and
     # ownerReferences in `metadata`.
     writable_metadata = CLIENT_METADATA_FIELDS
-    # It does not increment metadata.generation.
+    # A Namespace has no metadata.generation, so a change of its spec must not increment that.
     changes_generation = False
 
     def copy(self, target: core.Namespace, source: core.Namespace) -> None:

@@ -97,7 +97,7 @@ class _Reader:
             return False
         if token_type == "mark":
             raise Unreadable(self.line, f'not JSON: expected a value, found "{token}"')
-        # `text` is the source text of a number, `true`, `false` or `null`.
+        # `text` is a number, `true`, `false` or `null` as it was written, so that type errors can quote it.
         builder.scalar(
             self._parse_scalar(token_type, token), self.line, text="" if token_type == "string" else token
         )
@@ -139,7 +139,7 @@ class _Reader:
     def _invalid_token_message(self) -> str:
         """Returns the error message for the text at the current position, which is not a valid token."""
         rest = self._text[self._blank_end() :][:16]
-        # An example is a zero-width space.
+        # Name a character that the user cannot see in an editor, such as a zero-width space.
         is_invisible_character = bool(invisible.first_anywhere(rest[:1]))
         if is_invisible_character:
             return invisible.error_message(rest[0])

@@ -6,8 +6,8 @@ Source: Kubernetes' pkg/apis/resource/validation.
 Each rule adds its findings to `errors`. A syntax check, such as `names.dns_label`, returns an error message,
 or None for a valid value. `errors.check` runs one, and returns whether the value has passed.
 
-`errors.lenient` collects the errors of rules that Orchestra 0.4.0 did not enforce. The Kubernetes REST API
-rejects a write with such an error. Orchestra's own gRPC API only warns, so that old manifests keep working.
+`errors.lenient` collects errors that Orchestra's release 0.4.0 did not check for. Over the Kubernetes REST
+API, such an error fails the write. Over Orchestra's own gRPC API it only warns, so old manifests still work.
 """
 
 import re
@@ -24,6 +24,7 @@ _SUBREQUESTS_MAX = 8
 _EXPRESSION_BYTES_MAX = 10 * 1024
 # The most attributes and capacities of a device, counted together.
 _ATTRIBUTES_MAX = 32
+# The longest string or version in a device's attribute.
 _VALUE_LENGTH_MAX = 64
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,31}")
 _VERSION = re.compile(r"(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?")

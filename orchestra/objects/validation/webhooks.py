@@ -6,8 +6,8 @@ conversion webhooks) and APIServices reuse the checks of client configurations a
 
 A `path` is a field's path in error messages, and `with_paths` pairs each item of a list with its path. Each
 function in `names` checks one syntax, and returns an error message or None. `errors.check_required` and
-`check_not_empty` add an error for a bad value, and return True for a good one. `errors.one_of_if_set` accepts
-a field that is unset or has one of the given values.
+`check_not_empty` add an error for a bad value, and return True for a good one. `check_supported` accepts only
+the given values, and `errors.one_of_if_set` also accepts an unset field.
 """
 
 from collections.abc import Iterable, Sequence
@@ -179,14 +179,12 @@ def validate_match_conditions(
 
 
 def validate_expressions(errors: FieldErrors, obj: "ApiObject") -> None:
-    """Compiles the CEL expressions of an admission policy or a webhook configuration.
-
-    The CEL library is loaded only if needed.
-    """
+    """Checks that the CEL expressions of an admission policy or a webhook configuration compile."""
     # A policy, which has no `webhooks` field, always has expressions.
     has_expressions = not hasattr(obj, "webhooks") or any(hook.matchConditions for hook in obj.webhooks)
     # `errors.compiles` says whether to compile CEL. It is False when a client checks a manifest locally.
     if errors.compiles and has_expressions:
+        # Import the CEL library only when there is something to compile.
         from orchestra.objects.validation.expressions import validate_cel_expressions
 
         validate_cel_expressions(errors, obj)
@@ -238,7 +236,7 @@ def _validate_rule_resources(errors: FieldErrors, resources: Sequence[str], path
         earlier.add(text)
     if "*/*" in earlier and len(resources) > 1:
         errors.invalid(path, list(resources), "if '*/*' is present, must not specify other resources")
-    # Like Kubernetes, this rejects ["*", "pods"] but accepts ["pods", "*"], which existing manifests rely on.
+    # Like Kubernetes, this rejects ["*", "pods"] but accepts ["pods", "*"]. Some manifests use the latter.
     without_subresource = [text for text in resources if text and "/" not in text]
     if "*" in earlier and without_subresource[-1] != "*":
         detail = "if '*' is present, must not specify other resources without subresources"

@@ -52,10 +52,10 @@ class Alarms:
         return (alarm,)
 
     def check(self, command: Command) -> None:
-        """Raises SpaceExceeded or Corrupt if a raised alarm forbids the command.
+        """Checks that no alarm forbids the command. Raises: SpaceExceeded, Corrupt.
 
-        The command LeaseExpire, with which the store itself removes expired etcd leases, is never forbidden,
-        because it frees space.
+        LeaseRevoke ends an etcd lease on request. The store removes expired leases with another command,
+        LeaseExpire, which is never forbidden because it frees space.
         """
         types = {raised.alarm for raised in self._raised}
         if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):

@@ -58,9 +58,10 @@ class DnsForwarder:
         return self._cache.get(question, now)
 
     def without_search_domain(self, question: DnsQuestion) -> list[DnsQuestion]:
-        """Returns a shortened question for each search domain of the machine that the name ends in.
+        """Returns the question as it may have been before the client appended a search domain to the name.
 
-        With the search domain "lan", the question for "example.org.lan" gives that for "example.org".
+        There is one result for each of the machine's search domains that the name ends in. With the search
+        domain "lan", the question for "example.org.lan" gives that for "example.org".
         """
         name = question.name
         return [
@@ -86,7 +87,8 @@ class DnsForwarder:
         lookup = self._start_or_join_lookup(question, client)
         if lookup is None:
             return self.stale_or_servfail(question)
-        # How long this client waits before it gets the stale answer or SERVFAIL. None waits for the lookup.
+        # How long this client waits before it gets the stale answer or SERVFAIL. With None, it waits until
+        # the lookup ends.
         timeout_s = None
         if self._reply_count_when_silent == self._resolvers.reply_count:
             timeout_s = self._settings.silent_wait_s
@@ -133,4 +135,5 @@ class DnsForwarder:
             log.warning("the machine's resolvers do not reply: pods get stale answers or SERVFAIL")
             self._reply_count_when_silent = self._resolvers.reply_count
         else:
+            # No client has asked for the probe, so it is charged to a quota of its own.
             self._start_or_join_lookup(_PROBE, client="")

@@ -118,7 +118,7 @@ class ContainerState:
         self.post_start_done = False
         # Whether the startup probe has passed, or there is none. It implies `post_start_done`.
         self.startup_passed = False
-        # For a sidecar: whether it has ever started successfully. The containers after it may then start.
+        # For a sidecar: whether it has ever started successfully, so that later containers may start.
         self.initialized = False
         # Whether it is stopping after a failed liveness or startup probe, and restarts after any exit code.
         self.probe_forces_restart = False
@@ -203,7 +203,8 @@ class PodState:
         self.init_containers = [ContainerState(container) for container in plan.init_containers]
         self.app_containers = [ContainerState(container) for container in plan.app_containers]
         self.ephemeral_containers = [ContainerState(container) for container in plan.ephemeral_containers]
-        # When the pod started: by the wall clock for its status, and by the monotonic clock for its deadline.
+        # When the pod started: by the wall clock for its status, and by the monotonic clock for
+        # activeDeadlineSeconds.
         self.start_time_ns = 0
         self.start_monotonic_ns = 0
         self.deleted = False
@@ -211,7 +212,7 @@ class PodState:
         self.grace_ns = plan.grace_ns
         # When the grace period ends, once the pod is stopping.
         self.grace_ends_ns = 0
-        # (reason, message) if the pod as a whole has failed, as by its deadline, an eviction or a rejection.
+        # (reason, message) if the pod as a whole has failed, for example because it was evicted.
         self.failure: tuple[str, str] | None = None
         # Why the sandbox cannot be created yet, or "".
         self.sandbox_error = ""
@@ -226,10 +227,11 @@ class PodState:
         # While an in-place resize is unfinished: the current (CPU request, CPU limit, memory limit) of the
         # pod's cgroup. Otherwise None. CPU is in millicores, memory is in bytes, and 0 means no limit.
         self.pod_limits: tuple[int, int, int] | None = None
-        # The pod's IP addresses. Empty if it shares the node's network.
+        # The pod's own IP addresses. Empty if it runs in the node's network namespace: with `hostNetwork`, or
+        # because Orchestra gives it no namespace of its own, as on a node without a pod network.
         self.addresses: tuple[str, ...] = ()
-        # Whether a NetworkPolicy selected the pod when it was admitted. Such a pod needs a network namespace
-        # of its own, in which the policy can be enforced.
+        # Whether a NetworkPolicy selected the pod when the node admitted it. Such a pod is rejected unless it
+        # gets a network namespace of its own, in which the policy can be enforced.
         self.selected_by_policy = False
 
     @property

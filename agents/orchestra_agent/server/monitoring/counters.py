@@ -98,8 +98,7 @@ async def read_counters(
     directories: list[tuple[Counters, PodDirectory]] = []
     for worker in list(pods):
         uid = worker.uid
-        # The usage of each of the pod's running containers.
-        parts = []
+        container_usages = []
         # The pod with the requests and limits that this node has granted. They differ from those in the API
         # while an in-place resize is pending.
         allocated = worker.resizer.allocated()
@@ -111,7 +110,7 @@ async def read_counters(
             # The container runtime's name for this run of the container.
             runtime_name = worker.runner.name(name, run)
             if (used := usage.get(runtime_name)) is not None:
-                parts.append(used)
+                container_usages.append(used)
                 found.append(Counters(uid=uid, container=name, values=_totals(used)))
                 found[-1].values["started_ns"] = state.started_ns
                 _add_available(found[-1], container_limits(allocated, container_of(allocated, name)).memory)
@@ -121,13 +120,14 @@ async def read_counters(
                     "logs": worker.directory.log(name, run).parent,
                 }
                 details.append((found[-1], f"{uid}/{name}.{run}", folders))
-        if not parts:
+        if not container_usages:
             continue
-        # Without control groups a pod is the sum of its containers.
-        found.append(Counters(uid=uid, values=_totals(*([usage[uid]] if uid in usage else parts))))
+        # The runtime reports a whole pod's usage only if the node has cgroups. Otherwise sum its containers.
+        pod_totals = _totals(usage[uid]) if uid in usage else _totals(*container_usages)
+        found.append(Counters(uid=uid, values=pod_totals))
         found[-1].namespace = allocated.metadata.namespace
         found[-1].name = allocated.metadata.name
-        # `pids` is a required argument that does not affect the memory limit.
+        # `pids` is the limit on processes, which is irrelevant here.
         memory_limit = limits_of_pod(allocated, pids=0).memory
         _add_available(found[-1], memory_limit)
         details.append((found[-1], uid, {}))
@@ -150,7 +150,7 @@ async def read_counters(
 
 
 async def _system_containers(context: WorkerContext, node: Counters) -> list[Counters]:
-    """Returns the system containers `kubelet` (the node agent's process) and `runtime`."""
+    """Returns the system containers `kubelet` (this agent) and `runtime` (the parent of all containers)."""
     found = []
     for name, pid in (("kubelet", os.getpid()), ("runtime", await context.runtime.process_id())):
         if text := read(f"/proc/{pid}/stat"):
@@ -206,11 +206,12 @@ def interface_counters(uid: str, text: str) -> Iterator[Counters]:
             )
 
 
-def _totals(*parts: ResourceUsage) -> dict[str, int]:
+def _totals(*usages: ResourceUsage) -> dict[str, int]:
     return {
-        "cpu_ns": sum(each.cpu_millis_total for each in parts) * NS_PER_MS,
-        "working_set_bytes": sum(each.memory_bytes for each in parts),
-        "processes": sum(each.processes for each in parts),
+        # `cpu_millis_total` is milliseconds of CPU time, not millicores.
+        "cpu_ns": sum(each.cpu_millis_total for each in usages) * NS_PER_MS,
+        "working_set_bytes": sum(each.memory_bytes for each in usages),
+        "processes": sum(each.processes for each in usages),
     }
 
 
@@ -260,10 +261,10 @@ def _add_details(
     """
     for counters, group, folders in details:
         for file, fields in (_CGROUP_V2_FIELDS if "" in cgroup_folders else _CGROUP_V1_FIELDS).items():
-            top = cgroup_folders.get("") or cgroup_folders.get(file.partition(".")[0])
-            if not top:
+            pods_cgroup = cgroup_folders.get("") or cgroup_folders.get(file.partition(".")[0])
+            if not pods_cgroup:
                 continue
-            for line in read(f"{top}/{group}/{file}").splitlines():
+            for line in read(f"{pods_cgroup}/{group}/{file}").splitlines():
                 field, _, number = line.rpartition(" ")
                 if field in fields:
                     key, factor = fields[field]

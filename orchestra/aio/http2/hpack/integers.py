@@ -31,6 +31,7 @@ def read_integer(block: bytes, at: int, bits: int) -> tuple[int, int]:
         part = block[at]
         at += 1
         value += (part & 0x7F) << shift
+        # Five continuation bytes (shifts 0 to 28) are enough for INTEGER_MAX, so reject a sixth.
         if value > INTEGER_MAX or shift > 28:
             raise HpackError("an integer is too large")
         if part < 0x80:
@@ -39,7 +40,7 @@ def read_integer(block: bytes, at: int, bits: int) -> tuple[int, int]:
 
 
 def encode_integer(value: int, bits: int, first: int = 0) -> bytes:
-    """Encodes an integer with a prefix of `bits` bits. `first` holds the higher bits of the first byte."""
+    """Encodes an integer with a prefix of `bits` bits. `first` has the flag bits above that prefix."""
     bound = (1 << bits) - 1
     if value < bound:
         return bytes((first | value,))

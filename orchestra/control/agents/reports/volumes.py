@@ -3,9 +3,9 @@
 An agent is Orchestra's kubelet. It sends the reports in its session, a gRPC stream to the leading master
 (control plane server).
 
-A node *holds* a volume if the volume's data, or a copy, is on its disk. `volumes.node_of` returns the one
-node on which pods use the volume. An agent reports that it has *provided* the volume (created its folder at
-the requested size), that it has erased it, or why it has failed.
+The *holders* of a volume are the nodes that have its data, or a copy, on disk. `volumes.node_of` returns the
+one node on which pods use the volume. An agent reports that it has *provided* the volume (created its folder
+at the requested size), that it has erased it, or why it has failed.
 
 The agent also saves a copy of each PersistentVolume object on its disk, called its *record* of the volume.
 After the store (Orchestra's etcd) was restored from a backup, that record may be newer than the stored
@@ -38,7 +38,7 @@ log = get_logger("agents")
 _FAILURE_CHARS_MAX: Final = 1000
 # A report with a record is dropped if this many reports are already waiting. Other reports need no limit,
 # because they are accepted only for volumes that are in the store.
-_HELD_MAX: Final = 4096
+_RECORD_QUEUE_MAX: Final = 4096
 
 
 def apply_report(node: str, report: agent.VolumeReport, volume: storage.PersistentVolume) -> bool:
@@ -47,8 +47,8 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
     Returns False and changes nothing if the report is outdated, or if this node has no right to make it.
     """
     annotations = volume.metadata.annotations
-    # A volume is marked for erasure after a user has deleted it or its claim. Each node that holds it then
-    # erases its data, and the annotation ERASED_ON lists the nodes that have done so.
+    # A volume is marked for erasure after a user has deleted it or its claim. Each holder then erases its
+    # data, and the annotation ERASED_ON lists the nodes that have done so.
     if report.erased and volumes.is_marked_for_erasure(volume) and node in volumes.holders(volume):
         annotations[volumes.ERASED_ON] = ",".join(
             sorted({node, *volumes.listed_nodes(volume, volumes.ERASED_ON)})
@@ -99,7 +99,8 @@ class VolumeReportWriter:
         """Queues a report, replacing an older one for the same volume. A failure is recorded as an Event."""
         volume = self._volumes.get(namespace="", name=report.name)
         if report.HasField("held"):
-            is_accepted = report.held.metadata.name == report.name and len(self._waiting) < _HELD_MAX
+            record = report.held
+            is_accepted = record.metadata.name == report.name and len(self._waiting) < _RECORD_QUEUE_MAX
         else:
             is_accepted = (
                 volume is not None
@@ -165,8 +166,8 @@ class VolumeReportWriter:
             volume = await objects.create(restored)
         else:
             return
-        # `adopt_node_record` and `recreated_volume` may put a message for the user into the annotation FOUND,
-        # for example that the store lacked this volume. A new message is also recorded as an Event.
+        # The annotation FOUND tells the user what was recovered from the record, for example that the store
+        # lacked this volume. If the write above has changed that message, also record it as an Event.
         notice = volume.metadata.annotations.get(FOUND)
         if notice and (before is None or notice != before.metadata.annotations.get(FOUND)):
             log.warning(notice, volume=name)
@@ -175,8 +176,8 @@ class VolumeReportWriter:
     async def _remove_pods(self, volume: storage.PersistentVolume, node: str) -> None:
         """Force-deletes the pods on `node` that use the volume.
 
-        `node` had the volume when the backup was made. Later these pods stopped, and Orchestra moved the
-        volume to another node. The pods exist again only because the store was restored.
+        The pods used the volume on `node` when the backup was made. Later they stopped, and Orchestra moved
+        the volume to another node. They exist again only because the store was restored.
         """
         namespace, claim = claim_of(volume)
         for pod in self._pods.by_index(BY_NODE, node):

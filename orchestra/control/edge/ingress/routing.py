@@ -14,7 +14,8 @@ which validates TLS Secrets. The table groups the routes by "source": the object
 KIND/NAMESPACE/NAME.
 
 The table also lists the "fronts", the ports on which the proxies must listen. For Ingresses these are 80 and
-443. `FrontsReconciler` lists them while any Ingress is served, and provides the default certificate.
+443. `FrontsReconciler` lists them while any Ingress is served. It also provides the default certificate,
+which is self-signed unless a user has replaced it.
 """
 
 import asyncio
@@ -46,7 +47,7 @@ from orchestra.objects.network.ingress_classes import class_of, served_names
 from orchestra.pb import core, networking
 from orchestra.store.informer import latest
 
-# An Ingress with more paths than this is translated in a thread.
+# An Ingress with more paths or more TLS hosts than this is translated in a thread.
 _INLINE_PATHS_MAX: Final = 100
 # So is an Ingress with an annotation that ends like this, because its paths may be regular expressions.
 _REGEX_ANNOTATION_SUFFIXES: Final = ("/use-regex", "/rewrite-target")
@@ -90,8 +91,8 @@ class RoutingReconciler:
         self._dependents: dict[_Dependency, dict[Key, None]] = {}
         # (namespace, host) -> how many Ingresses of the namespace secure the host.
         self._securing_counts: Counter[Key] = Counter()
-        # The Ingresses that exist at the start and have not been reconciled yet. Those that are only in the
-        # table count too: after a crash of this controller, it may have the routes of deleted Ingresses.
+        # The Ingresses whose first reconcile is still pending: those that exist at the start, and those in
+        # the table. After a crash of this controller, the table may still have routes of deleted Ingresses.
         in_table = (source.split("/") for source in edge.table.sources("Ingress"))
         self._initial_keys = dict.fromkeys(
             [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in in_table)]
@@ -220,11 +221,10 @@ class RoutingReconciler:
                 if (service := self._services.get(namespace, name)) is not None:
                     services[name] = service
             elif kind == "host":
-                # Subtract this Ingress: its count is from its previous translation, and may be out of date.
+                # Do not count this Ingress: whether it secures the host is decided again by this translation.
                 own_count = 1 if name in self._secured_hosts.get(key, ()) else 0
                 if self._securing_counts[namespace, name] > own_count:
                     secured_by_others.add(name)
-        # `size_of` is the number of paths or of TLS hosts, whichever is greater.
         is_slow = size_of(ingress) > _INLINE_PATHS_MAX or any(
             each.endswith(_REGEX_ANNOTATION_SUFFIXES) for each in ingress.metadata.annotations
         )

@@ -6,8 +6,8 @@ optionally a function that computes the cost from the CEL arguments.
 
 An implementation's first argument, `run`, is the state of the evaluation. It has two budgets, and aborts the
 evaluation when either is used up. `run.charge_cost` spends "cost", as Kubernetes defines it for CEL.
-`run.charge_work` spends "work", Orchestra's own measure of running time; the amounts here are rough
-estimates. `run.charge_string` spends the work of creating a string of the given length.
+`run.charge_work` spends "work", Orchestra's own measure of running time. Its amounts here, such as 8 for each
+search, are rough estimates. `run.charge_string` spends the work of creating a string of the given length.
 
 `scan_cost_of(length)` is Kubernetes' cost of reading a string once: a tenth of its length, rounded up.
 `first_argument_scan_cost` applies that to a call's first argument, which is `a` in `a.name(b)`.
@@ -130,6 +130,7 @@ def _search_cost(text: str, pattern: str, *_: Any) -> int:
 
 
 def _double_scan_cost(text: str, *_: Any) -> int:
+    """Returns the cost of `replace` and `split`, which count as reading the string twice."""
     return scan_cost_of(2 * len(text))
 
 

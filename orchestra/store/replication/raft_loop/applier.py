@@ -25,7 +25,7 @@ from orchestra.store.replication.requests.proposals import (
     unpack_entry_header,
 )
 
-# The most entries in one slice. Applying them takes a few milliseconds.
+# The most entries that the Raft loop passes to `apply_slice`. Applying them takes a few milliseconds.
 SLICE_ENTRIES = 128
 # A slice also ends once the history of events that is kept for watches has grown or shrunk by this many. One
 # entry can be enough: revoking an etcd lease adds an event for each of its keys, and a compaction drops many.
@@ -57,7 +57,7 @@ class EntryApplier:
         self._lessor = lessor
 
     def apply_slice(self, entries: Sequence[Entry]) -> None:
-        """Applies entries until they end or the slice is full, and notifies watches.
+        """Applies entries, and notifies watches. It stops early at the limit _SLICE_EVENTS.
 
         `machine.applied_index` shows how far it got. Raises: WrongIdentity for a command that only a newer
         version of Orchestra knows.
@@ -93,6 +93,7 @@ class EntryApplier:
                 if proposal is not None:
                     proposal.fail(refusal)
                 continue
+            # Only the command LeaseGrant has a Lease as its result.
             if type(result) is Lease:
                 if (lessor := self._lessor()) is not None:
                     lessor.granted(result)

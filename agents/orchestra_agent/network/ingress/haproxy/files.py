@@ -61,8 +61,8 @@ Version = tuple[int, int]
 CONFIGURATION: Final = "haproxy.cfg"
 ADMIN_SOCKET: Final = "unix@../sockets/admin"
 MASTER_SOCKET: Final = "unix@../sockets/master"
-# The map entry with the stamp, a random id of the configuration. It shows whether a running HAProxy matches
-# the files.
+# The key of the map entry with the "stamp", a random id of the configuration. The agent reads this entry from
+# a running HAProxy, to find out whether that has the same configuration as the files.
 STAMP_KEY: Final = "/stamp"
 # The limit on worker processes from before a reload that are still finishing their requests.
 OLD_WORKERS_MAX: Final = 16
@@ -161,7 +161,8 @@ def global_sections(version: Version) -> str:
 
 def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
     yield global_sections(version)
-    # A step is a piece of a frontend's routing rules. This groups the steps' text by frontend and level.
+    # Each of `state.steps` has the configuration lines of a chain, or an ACL definition, or no lines. This
+    # groups them by frontend and level.
     steps: dict[str, dict[int, list[str]]] = {front: {} for front in state.frontends}
     for front, level, lines in sorted(state.steps):
         steps[front].setdefault(level, []).append(lines)
@@ -169,8 +170,7 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
         yield from _frontend(front, frontend, steps[front])
         yield from _newest_worker_backends(front)
     yield from _released_frontend()
-    # A slot is a backend that is in use: its name, its lines without the servers, and its enabled and
-    # disabled servers.
+    # `slots` has the backends that routes use. `rules` are the lines of a backend without its servers.
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
@@ -187,19 +187,20 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
 def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> Iterator[str]:
     """Yields one frontend section.
 
-    `steps` has the lines of its chains by level, and its ACL definitions under the key DEFINITIONS.
+    `steps` has the lines of its chains by level. The key DEFINITIONS is no level: it has the chains' ACLs.
     """
     tls = f" ssl crt-list {front}.list alpn h2,http/1.1" if frontend.tls else ""
     has_default_certificate = bool(frontend.default)
     tls += " strict-sni" if frontend.tls and not has_default_certificate else ""
     definitions = steps.pop(DEFINITIONS, [])
     moved_port_rules = []
-    # If the node cannot listen on the front's port, `moved` is the port that it uses instead, such as 8443
-    # for 443. Otherwise it is 0. x-forwarded-port reports that port only if the Host header names it, because
-    # other clients may have come through a load balancer on the original port.
-    if frontend.moved:
+    # If the node cannot listen on the front's port, it uses a substitute, such as 8443 for 443 (0 for none).
+    # x-forwarded-port reports the substitute only if the Host header names it, because other clients may have
+    # come through a load balancer on the original port.
+    substitute_port = frontend.moved
+    if substitute_port:
         moved_port_rules.append(
-            f"http-request set-header x-forwarded-port {frontend.moved}{if_host_has_port(frontend.moved)}"
+            f"http-request set-header x-forwarded-port {substitute_port}{if_host_has_port(substitute_port)}"
         )
     lookups = {level: _lookup(front, level) for level in steps}
     yield f"frontend {front}\n"
@@ -215,7 +216,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             "acl found var(txn.to) -m found",
             "acl decided var(txn.to) -m beg b",
             "acl weighted var(txn.to) -m beg /w",
-            # The ACL `unusual` matches the paths that may need normalization.
+            # The ACL `unusual` matches the URL paths that NORMALIZATION_RULES, below, may have to rewrite.
             paths.UNUSUAL_ACL,
             "tcp-request session set-var(sess.client) src,concat()",
             "http-request set-var(txn.host) req.fhdr(host)",
@@ -266,7 +267,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
 def _bind_options(address: str) -> str:
     """Returns the options of a `bind` line.
 
-    An address is a Unix socket if the agent is not root. A second HAProxy (see `relay.py`) then listens on
+    `address` may be a Unix socket if the agent is not root. A second HAProxy (see `relay.py`) then listens on
     the machine's port, and forwards the connections to that socket with the PROXY protocol.
     """
     if address.startswith("unix@"):

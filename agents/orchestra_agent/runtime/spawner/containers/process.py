@@ -20,7 +20,7 @@ from orchestra_agent.runtime.spawner.control_groups import cgroups
 from orchestra_agent.runtime.spawner.linux import process_tags
 from orchestra_agent.runtime.spawner.state import Serializable
 
-# This replaces `typing.TYPE_CHECKING`, because importing `typing` would make the spawner larger.
+# This replaces `typing.TYPE_CHECKING`, because importing `typing` would cost the spawner memory.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
@@ -60,12 +60,13 @@ class SpawnedProcess(Serializable):
         # The pod's uid.
         self.pod = pod
         self.pid = pid
-        # A number that identifies the container. Its processes and commands inherit it in a resource limit
-        # (RLIMIT_LOCKS), from which the module `process_tags` reads it to find them without cgroups.
+        # A number that identifies the container. The module `process_tags` encodes it in an unused resource
+        # limit (RLIMIT_LOCKS), which children inherit. So it finds the container's processes without cgroups.
         self.tag = tag
         # Whether the container has a PID namespace of its own.
         self.has_pid_namespace = False
-        # The pause process that is PID 1 of that namespace; 0 if there is none, or once it is reaped.
+        # The pid of an idle "pause" process that is PID 1 of that namespace; 0 if there is none or it is
+        # reaped.
         self.pause_pid = 0
         # Whether the main process is PID 1 of that namespace itself.
         self.is_pid_1 = False
@@ -105,8 +106,9 @@ class SpawnedProcess(Serializable):
         # For an interactive command: the descriptors for its input and output that the reply will pass to the
         # agent. The list is emptied then.
         self.client_fds: list[int] = []
-        # When a command is killed, by the monotonic clock (0 for never), and whether that has happened.
+        # When to kill a command that still runs, in seconds on the monotonic clock; 0 for never.
         self.deadline = 0.0
+        # Whether the command was killed at its deadline.
         self.timed_out = False
         # The status from waitpid(2), or None until the process is reaped.
         self.wait_status: int | None = None

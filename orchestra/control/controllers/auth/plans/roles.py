@@ -78,5 +78,5 @@ def _aggregated_rules(role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRo
                 if name not in reached and selector.matches(other.metadata.labels):
                     reached.add(name)
                     unvisited.append(other)
-    parts = [roles[name] for name in sorted(reached) if not roles[name].HasField("aggregationRule")]
-    return list({rule.SerializeToString(): rule for part in parts for rule in part.rules}.values())
+    sources = [roles[name] for name in sorted(reached) if not roles[name].HasField("aggregationRule")]
+    return list({rule.SerializeToString(): rule for source in sources for rule in source.rules}.values())

@@ -5,8 +5,10 @@ A "plan" is everything that is computed for one Gateway API object: how to serve
 records each lookup, so that the plan is computed again when those objects change.
 
 Orchestra serves Gateways itself, with an HTTP proxy on the nodes. The control plane collects all routing
-rules for these proxies in the "route table". The table is keyed by host name and "front", which identifies a
-port on which the proxies listen. GROUP is the API group of the Gateway API.
+rules for these proxies in the "route table". The table is keyed by host name and "front". A front is a port
+on which the proxies listen, either at every node's address or at one Gateway's own address.
+
+GROUP is the API group of the Gateway API.
 """
 
 from collections.abc import Mapping, Sequence
@@ -40,6 +42,7 @@ _BYTES_MAX: Final = 16 * 1024 * 1024
 class RoutePlan:
     """The plan of a route that refers to at least one Gateway that Orchestra serves."""
 
+    # The route's metadata.generation from which the plan was computed.
     generation: int
     # Each parentRef to such a Gateway, with its condition Accepted.
     parents: list[tuple[Json, ConditionValue]] = field(default_factory=list)
@@ -47,7 +50,7 @@ class RoutePlan:
     resolved: ConditionValue = RESOLVED
     # For each rule that is not served, its field path and the reason.
     dropped: Sequence[str] = ()
-    # An `attachment_fact` for each listener that has accepted the route.
+    # For each listener that has accepted the route, the tuple that `attachment_fact` returns.
     attachments: list[Fact] = field(default_factory=list)
     # Its entry for the route table, or None if the route is refused as a whole.
     table_entry: SourceRoutes | None = None
@@ -99,7 +102,7 @@ def _attach(
     inputs: PlanInputs,
 ) -> None:
     """Fills in a plan's `parents`, `attachments` and `table_entry`. Raises: RouteTooLarge."""
-    # The route's encoded rules, under each (front, host name) at which it is served.
+    # For each (front, host name) at which the route is served, the rules that it contributes there.
     hosts: dict[HostKey, HostPart] = {}
     host_rules = HostPart(rules=rules.rules)
     pairs = 0
@@ -118,6 +121,7 @@ def _attach(
                 # A name's requests go only to the listener on that port whose hostname matches it best.
                 if gateway.is_most_specific(listener, name):
                     hosts.update((HostKey(front, name), host_rules) for front in listener.fronts)
+    # `rules.size` is the size of one copy of the rules, in their protobuf encoding.
     total_bytes = len(hosts) * rules.size
     if total_bytes > _BYTES_MAX:
         raise RouteTooLarge(
