@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, Any]:
     """Returns the configuration as the data of its YAML file.
 
-    hides_secrets: for display. It replaces tokens, keys and certificates with placeholders. It also includes
-    `server` and `namespace` when they are "", which the file omits.
+    With `hides_secrets`, the result is for display: tokens, keys and certificates are replaced with
+    placeholders, and `server` and `namespace` are included even if they are "".
     """
     contexts = {}
     for name, context in config.contexts.items():

@@ -1,9 +1,10 @@
 """Creates and removes the network devices of a node's pod network. All functions block, and raise OSError.
 
-The gateway device holds the node's own addresses in its pod CIDRs. Each pod has a veth pair, and the node has
-a route to each pod. A pod's addresses and the name of the pair's host end follow from its pod number, the
-offset of its address in the node's CIDR. There is no bridge between pods: every packet is routed, so that
-replies from a Service pass through connection tracking without the kernel module br_netfilter.
+The gateway device holds the node's own addresses in its pod CIDRs. Each pod has a veth pair, whose end
+outside the pod is the "host end", and the node has a route to each pod. A pod's addresses and the name of its
+host end follow from its pod number, the offset of its address in the node's CIDR. There is no bridge between
+pods: every packet is routed, so that replies from a Service pass through connection tracking without the
+kernel module br_netfilter.
 
 Several nodes may share a machine. So each node has a "tag", a random number, from which `KernelNames` derives
 the names of its devices and nftables tables, and the metric of its routes. A `NetworkLayout` has these
@@ -14,7 +15,8 @@ address, so that no ARP or NDP is needed.
 repeats single steps when another program has undone them.
 
 `@netns.in_pod_network` runs a function in the network namespace that contains the pod network. That is the
-machine's own namespace, unless the node agent is rootless.
+machine's own namespace if the node agent (Orchestra's kubelet) runs as root, and a separate one if it is
+rootless.
 """
 
 import array
@@ -72,7 +74,7 @@ def make_gateway(layout: NetworkLayout) -> None:
             kernel.add_bridge(name)
         link = kernel.link(name).ifindex
         set_ipv6_sysctls(name, layout)
-        # `remove_abandoned` reads the node's tag from the end of this alias.
+        # The alias shows the node's name, and `remove_abandoned` reads the node's tag from its end.
         kernel.set_alias(link, f"orchestra {layout.node[:63]} {layout.names.tag}")
         kernel.set_up(link)
         for family in layout.families:
@@ -210,7 +212,7 @@ def route_to_pod(node: Rtnetlink, layout: NetworkLayout, number: int, link: int)
 
 @netns.in_pod_network
 def exists(names: KernelNames) -> bool:
-    """Returns whether the node with these names has a pod network in this kernel."""
+    """Returns whether the pod network whose devices have these names exists in this kernel."""
     with Rtnetlink() as kernel:
         return any(link.name == names.gateway_device for link in kernel.links())
 
@@ -255,7 +257,7 @@ def remove_abandoned(own_names: KernelNames) -> None:
         if not text.isdecimal():
             continue
         tag = int(text)
-        if tag != own_names.tag and not process_tags.spawners(tag):
+        if tag != own_names.tag and not process_tags.spawners(node_tag=tag):
             remove(KernelNames(tag))
 
 

@@ -1,7 +1,7 @@
 """The node's side of coordinated reboots: reports the need for a reboot, and reboots on request.
 
 Kubernetes has no such feature. The node agent (Orchestra's kubelet) reports through the Node conditions
-CanReboot and RebootRequired. A controller on the master (the control plane server) decides when it reboots.
+CanReboot and RebootRequired. A controller on the master (the control plane server) decides when to reboot.
 """
 
 import asyncio
@@ -20,9 +20,9 @@ from orchestra.pb import core
 log = get_logger("agent")
 
 # Debian's and Ubuntu's packages create this file when an update needs a reboot.
-_REQUIRED: Final = Path("/run/reboot-required")
+_REBOOT_REQUIRED_FILE: Final = Path("/run/reboot-required")
 # The end of a line in /proc/self/cgroup if the node agent runs as its systemd unit.
-_UNIT: Final = ":/system.slice/orchestra-agent.service"
+_UNIT_CGROUP_SUFFIX: Final = ":/system.slice/orchestra-agent.service"
 _POLL_SECONDS: Final = 60.0
 _COMMAND_TIMEOUT_SECONDS: Final = 600.0
 
@@ -34,18 +34,23 @@ def default_command() -> tuple[str, ...]:
     """
     groups = Path("/proc/self/cgroup")
     lines = groups.read_text(errors="replace").split("\n") if os.getppid() == 1 and groups.exists() else []
-    return ("systemctl", "reboot") if any(line.endswith(_UNIT) for line in lines) else ()
+    return ("systemctl", "reboot") if any(line.endswith(_UNIT_CGROUP_SUFFIX) for line in lines) else ()
 
 
 class Rebooter:
     """Runs the reboot command on the master's request, and provides the Node's conditions about rebooting.
 
     `command` is empty if this agent may not reboot. `boot_id` is the kernel's id of the current boot.
-    `changed` is called when the result of `conditions` has changed.
+    `changed` is called when the result of `conditions` has changed. `required` is the file whose existence
+    means that a reboot is required.
     """
 
     def __init__(
-        self, command: Sequence[str], boot_id: str, changed: Callable[[], None], required: Path = _REQUIRED
+        self,
+        command: Sequence[str],
+        boot_id: str,
+        changed: Callable[[], None],
+        required: Path = _REBOOT_REQUIRED_FILE,
     ) -> None:
         self._command = command
         self._boot_id = boot_id
@@ -82,7 +87,7 @@ class Rebooter:
         ]
 
     def take(self, request: wire.Reboot) -> None:
-        """Accepts the master's request to reboot, which is a protobuf message.
+        """Accepts the master's request to reboot, for which `run` then runs the command.
 
         The master repeats a request until the machine is back. So each request counts only once, and only
         during the boot whose id it names.

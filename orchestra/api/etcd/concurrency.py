@@ -85,7 +85,9 @@ def range_result_at(result: TxnResult, index: int) -> RangeResult:
 async def wait_for_predecessors(store: Store, prefix: bytes, create_revision: int) -> int:
     """Waits until all keys under the prefix that are older than `create_revision` have been deleted.
 
-    Returns the store's revision at that point. Raises: StoreUnavailable, Compacted.
+    Returns the store's revision at that point.
+
+    Raises: StoreUnavailable; Compacted if the revision from which it must watch has been compacted.
     """
     predecessor_range = Range(
         prefix,
@@ -111,7 +113,10 @@ async def _wait_for_deletion(store: Store, key: bytes, revision: int) -> None:
 
 
 async def clean_up(store: Store, *writes: Op, guards: tuple[Compare, ...] = ()) -> None:
-    """Runs `writes`, which delete the key of a caller that has given up or disconnected, if `guards` hold."""
+    """Deletes the key of a caller that has given up or disconnected.
+
+    It runs the operations `writes` in one transaction, if all the comparisons `guards` hold.
+    """
     try:
         async with asyncio.timeout(CLEAN_UP_SECONDS):
             await store.txn(Txn(guards, writes))

@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 
 
 async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsResponse:
-    """Returns all served kinds, or the one that `request.resource` names. Raises: BadRequest, NotFound."""
+    """Returns all served kinds, or only one if `request.resource` has its name, such as "pods".
+
+    Raises: BadRequest, NotFound.
+    """
     if not request.resource:
         if request.with_schema:
             raise BadRequest("with_schema needs the name of one kind in resource")
@@ -43,6 +46,7 @@ async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsR
     served = _served_kind_message(resource)
     if request.with_schema and not built_in:
         version = cast("CustomVersion", resource)
+        # Calls with the same `queue_name` run one at a time.
         served.schema = await compute_in_thread(partial(_schema_text, version), queue_name="schemas")
     return api.KindsResponse(kinds=[served])
 

@@ -106,7 +106,8 @@ class _ChainSearch:
         _check_certificate(issuer, self._now)
         if issuer.extensions.name_constraints is not None:
             permitted, excluded = issuer.extensions.name_constraints
-            # `extensions.names` has the subject alternative names. The tag is a name's type, such as DNS.
+            # `extensions.names` has the subject alternative names. The tag is a name's type, such as DNS. A
+            # name is a str, unless it is an IP address.
             for tag, name in (entry for each in below for entry in each.extensions.names):
                 for subtrees in (permitted, excluded):
                     # `texts` has the constraints on DNS names, e-mail addresses and URIs, and `networks`
@@ -180,23 +181,23 @@ def _rfc3339(time: datetime) -> str:
 
 def _check_host(leaf: Certificate, host: str) -> None:
     """Checks that the leaf is valid for the host. Only its alternative names count."""
-    entries = leaf.extensions.names
+    alternative_names = leaf.extensions.names
     address = names.parse_ip(host)
     if address is not None:
         # `unmapped` turns an IPv4-mapped IPv6 address into the IPv4 address.
-        valid = [str(names.unmapped(name)) for _, name in entries if not isinstance(name, str)]
-        if str(names.unmapped(address)) in valid:
+        valid_for = [str(names.unmapped(name)) for _, name in alternative_names if not isinstance(name, str)]
+        if str(names.unmapped(address)) in valid_for:
             return
-        without_names = f"cannot validate certificate for {host} because it doesn't contain any IP SANs"
+        no_names_error = f"cannot validate certificate for {host} because it doesn't contain any IP SANs"
     else:
-        valid = [str(name) for tag, name in entries if tag == DNS]
-        if any(names.matches_host(name, host) for name in valid):
+        valid_for = [str(name) for tag, name in alternative_names if tag == DNS]
+        if any(names.matches_host(name, host) for name in valid_for):
             return
-        without_names = f"certificate is not valid for any names, but wanted to match {host}"
+        no_names_error = f"certificate is not valid for any names, but wanted to match {host}"
     if leaf.extensions.encoded_names is None and names.matches_host(leaf.common_name, host):
         raise Untrusted("x509: certificate relies on legacy Common Name field, use SANs instead")
     # 253 characters is the maximum length of a DNS name.
-    listed_names = ", ".join(name[:253] for name in valid[:_NAMES_IN_ERROR_MAX])
+    listed_names = ", ".join(name[:253] for name in valid_for[:_NAMES_IN_ERROR_MAX])
     if not listed_names:
-        raise Untrusted(f"x509: {without_names}")
+        raise Untrusted(f"x509: {no_names_error}")
     raise Untrusted(f"x509: certificate is valid for {listed_names}, not {host}")

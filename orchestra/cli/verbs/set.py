@@ -33,7 +33,7 @@ from orchestra.objects.selectors import parse_label_selector
 async def _set_image(session: Session) -> int:
     # `edits.set` has the arguments of the form KEY=VALUE, and `edits.remove` those of the form KEY-.
     # `noun` is used only in error messages.
-    object_words, edits = split_names_and_edits(session.arguments, noun="container")
+    object_arguments, edits = split_names_and_edits(session.arguments, noun="container")
     if edits.remove or not edits.set or not all(edits.set.values()):
         raise UsageError("name each image as CONTAINER=IMAGE, or as '*=IMAGE' for all containers")
     if "*" in edits.set and len(edits.set) > 1:
@@ -45,7 +45,7 @@ async def _set_image(session: Session) -> int:
             for container in containers_of(obj, name):
                 container.image = image
 
-    return await change_all(session, object_words, change, action="image updated")
+    return await change_all(session, object_arguments, change, action="image updated")
 
 
 def _parse_quantities(text: str, flag: str) -> dict[str, str | None]:
@@ -88,7 +88,7 @@ def _split_last_argument(session: Session, description: str) -> tuple[list[str],
 
 
 async def _set_selector(session: Session) -> int:
-    object_words, text = _split_last_argument(session, "the selector")
+    object_arguments, text = _split_last_argument(session, "the selector")
     selector = parse_label_selector(text)
     # The labels for which the selector requires exactly one value.
     labels = selector.exact()
@@ -102,16 +102,16 @@ async def _set_selector(session: Session) -> int:
         obj.spec.selector.clear()
         obj.spec.selector.update(labels)
 
-    return await change_all(session, object_words, change, action="selector updated")
+    return await change_all(session, object_arguments, change, action="selector updated")
 
 
 async def _set_service_account(session: Session) -> int:
-    object_words, account = _split_last_argument(session, "the service account")
+    object_arguments, account = _split_last_argument(session, "the service account")
 
     def change(obj: ApiObject) -> None:
         pod_spec_of(obj).serviceAccountName = account
 
-    return await change_all(session, object_words, change, action="serviceaccount updated")
+    return await change_all(session, object_arguments, change, action="serviceaccount updated")
 
 
 _SERVICE_ACCOUNT = Command(

@@ -32,7 +32,7 @@ class SystemObjectsReconciler:
     """Creates the missing objects of `_OBJECTS`. The keys of its queue are the objects' names."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` reads and writes API objects. The queue uses its random number generator, `rng`.
+        # The random number generator adds jitter to the delay before a retry.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._caches: dict[Kind, Informer] = {

@@ -13,6 +13,7 @@ from orchestra.base.addresses import host_port
 from orchestra.objects.network.exposing import addresses_of, guessed_scheme, port_of, routes_of
 from orchestra.pb import core, networking
 
+# The most entries in each of the two lists of `Addresses`.
 ADDRESSES_MAX: Final = 6
 
 # Takes a namespace and names of its Services, and returns the URLs at which Gateways lead to those Services.

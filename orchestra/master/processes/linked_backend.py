@@ -37,16 +37,16 @@ from orchestra.store.replication.health import GroupContact
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
 
-# For this many uploads, a process remembers the running SHA-256 of the partial file. The file of any other
-# upload is read again when the upload completes.
+# A process hashes an upload's data as it arrives, and keeps that SHA-256 state for this many uploads. The
+# file of any other upload is read again to hash it when the upload completes.
 _PARTIAL_FILES_MAX: Final = 64
 
 
 class LinkedTerm:
     """A term: one period in which this master is the leader, and so runs the scheduler and the controllers.
 
-    The parent wins the election, and tells this child to run them. `guards` are the comparisons to add to
-    each transaction, so that the store rejects it after the term has ended.
+    The parent wins the election, and this child does the leader's work. `guards` are the comparisons to add
+    to each transaction, so that the store rejects it after the term has ended.
     """
 
     def __init__(
@@ -95,7 +95,7 @@ class LinkedElection:
         """Returns whether the term from the last `won` is the first after a graceful stop of all masters.
 
         If so, the nodes were probably shut down too, so one that has not reconnected does not count as
-        crashed. Despite its name, this implementation only reads a flag, which the next `won` overwrites.
+        crashed. The call resets nothing here: the result stays the same until the next `won`.
         """
         return self._is_after_planned_stop
 
@@ -176,7 +176,7 @@ class LinkedUploads(Uploads):
     def __init__(self, disk: RegistryDisk, link: ProcessLink) -> None:
         super().__init__(disk)
         self._link = link
-        # The partial files of recent uploads, each with its running SHA-256.
+        # The partial files of recent uploads, each with the SHA-256 state of its data so far.
         self._partial_files: dict[Path, PartialFile] = {}
 
     async def begin(self, repository: str) -> str:
@@ -197,7 +197,7 @@ class LinkedUploads(Uploads):
             partial_file = self._partial_files.setdefault(path, PartialFile(path))
             if len(self._partial_files) > _PARTIAL_FILES_MAX:
                 del self._partial_files[next(iter(self._partial_files))]
-            # If another process has appended to the file, this discards the outdated running SHA-256.
+            # If another process has appended to the file, this discards the outdated SHA-256 state.
             partial_file.update_size(size)
             yield partial_file
         except OSError:
@@ -274,13 +274,14 @@ class LinkedBackend:
         """Adds nothing: the parent reports the metrics of the store."""
 
     async def failed(self) -> None:
-        """Returns when the parent has exited."""
+        """Returns when the parent has exited, which leaves this child without a store."""
         await self._link.lost.wait()
 
     def set_cold(self, cold: bool) -> None:
         """Tells the parent whether this master's informer caches are still being filled ("cold").
 
-        A cold master could not begin to work at once, so it waits longer than others to start an election.
+        A cold master could not run the controllers at once, so it waits longer than other masters before it
+        starts a Raft election.
         """
         self._link.notify("set_cold", cold)
 

@@ -117,7 +117,10 @@ def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
 
 
 def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str) -> None:
-    """Copies into `updated` those metadata fields of `wanted` that a write of the subresource may change."""
+    """Copies the metadata fields that a write of this subresource may change.
+
+    `wanted` is the metadata that the client has sent, and `updated` is the object that will be stored.
+    """
     strategy = strategy_of(kind_of(updated))
     metadata = updated.metadata
     fields = (
@@ -143,7 +146,7 @@ def annotate(metadata: meta.ObjectMeta, annotations: Mapping[str, str]) -> None:
 
 
 def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
-    """Returns the violations in the metadata that are new after a write of a subresource."""
+    """Returns the violations that a write of a subresource adds: those in `new`'s metadata, not `old`'s."""
     if new.metadata == old.metadata:
         return []
     new_errors = FieldErrors()

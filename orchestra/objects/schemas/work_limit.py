@@ -3,9 +3,9 @@
 Time is counted in "steps" of about a microsecond. CEL rules have a separate budget, in Kubernetes' cost
 units.
 
-A write first validates "inline", on the event loop, where both budgets are small. Exceeding one there raises
-TooSlowForInline, and the write repeats the validation in a thread with the full budgets (see
-`orchestra.objects.inline_validation`).
+The API server first validates an object "inline", on the event loop, where both budgets are small. Exceeding
+one there raises TooSlowForInline, and the server repeats the validation in a thread with the full budgets
+(see `orchestra.objects.inline_validation`).
 """
 
 from typing import Final
@@ -30,8 +30,8 @@ class ValidationBudget:
         # This context variable is true during the first attempt, on the event loop.
         self._is_inline = IS_INLINE.get()
         self._steps_left = _INLINE_STEPS_MAX if self._is_inline else steps
-        # Both are in CEL cost units. QUICK_COST allows about ten milliseconds of evaluation, and
-        # REQUEST_COST_MAX is the full budget of one API request.
+        # A cost of QUICK_COST is about ten milliseconds of evaluation. REQUEST_COST_MAX is the full budget of
+        # one API request.
         self.cel_budget = cel.CostBudget(cel.QUICK_COST if self._is_inline else cel.REQUEST_COST_MAX)
 
     def spend(self, steps: int) -> None:

@@ -4,8 +4,10 @@ Such a Service has no pods until a client needs it, so the client's first packet
 
 The packets themselves wait in a netfilter queue in the kernel until the node agent gives a *verdict* on each:
 drop it or let it continue. `packet_holder.py` does that, and uses this module, which does no I/O, to track
-them. A packet expires after HOLD_SECONDS. A `ServiceKey` is a Service's namespace and name. A *frontend*
-(`NatFrontend`) is an IP address, protocol and port of a Service that clients connect to.
+them. A `ServiceKey` is a Service's namespace and name. A *frontend* (`NatFrontend`) is an IP address,
+protocol and port of a Service that clients connect to.
+
+A packet expires after HOLD_SECONDS. Times, such as `now`, are in seconds on the event loop's clock.
 """
 
 from dataclasses import field
@@ -35,7 +37,8 @@ class Packet(NamedTuple):
     source_port: int
     # In bytes.
     size: int
-    # Whether it arrived on a network device, as opposed to being sent by a program on the node.
+    # Whether it arrived on a network device, as opposed to being sent by a program on the node. Only such a
+    # packet can be from a client outside the cluster.
     is_forwarded: bool
 
 

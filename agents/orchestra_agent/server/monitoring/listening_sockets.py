@@ -1,4 +1,4 @@
-"""Lists the TCP sockets on which pods listen, to detect a Service whose targetPort none of them matches.
+"""Lists the TCP sockets on which pods listen, to detect a Service's targetPort on which nothing listens.
 
 The control plane asks the node agent (Orchestra's kubelet) for the list with the RPC `Measure`, which
 `metering.py` serves. Source: sock_diag(7).
@@ -54,7 +54,8 @@ async def sockets_of(pods: PodRegistry, uids: Iterable[str]) -> list[wire.PodSoc
             sockets = [
                 wire.ListeningSocket(address=address, port=port) for address, port in sorted(set(found))
             ]
-            # `is_shared` means that the pod uses the node's network, so these are all sockets of the node.
+            # `is_shared` means that the pod has no network namespace of its own, as with hostNetwork. The
+            # list then has all sockets of the node.
             answers.append(
                 wire.PodSockets(uid=uid, listening=sockets, is_shared=not worker.network.has_own_namespace)
             )
@@ -77,7 +78,7 @@ def listening(diagnostics: Netlink) -> Iterator[tuple[str, int]]:
                 continue
             address = IPv6Address(body[_IPV6_ADDRESS])
             yield str(address.ipv4_mapped or address), port
-            # Netlink attributes follow the struct. This one is a byte, which is 0 if IPv4 is accepted too.
+            # Netlink attributes follow the struct. INET_DIAG_SKV6ONLY is one byte, 0 if IPv4 is accepted too.
             if address.is_unspecified and not any(
                 decode_attributes(body, _MESSAGE_BYTES).get(_ATTRIBUTE_V6_ONLY, b"")
             ):

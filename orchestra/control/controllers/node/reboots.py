@@ -2,7 +2,7 @@
 
 This is an Orchestra feature (docs/maintenance.md). A user requests a reboot, or a node reports that it needs
 one and is rebooted automatically during a maintenance window. The progress is a `Reboot` record in an
-annotation of the Node. `plans.reboots` decides each step from a `RebootObserved`, the state of the cluster.
+annotation of the Node. The pure function `plan` decides the next steps, and this module carries them out.
 
 A node's agent is its daemon, like the kubelet. The masters are the control plane servers, and the one that
 leads runs the controllers. A master may run on a machine that is rebooted. The cluster has recovered when the
@@ -61,7 +61,7 @@ _COOLDOWN_NS: Final = 50_000_000
 
 
 class RebootsReconciler:
-    """Carries out the steps that `plans.reboots` returns.
+    """Carries out the steps that `plan` returns.
 
     Args:
         context: the controllers' shared dependencies.
@@ -116,20 +116,20 @@ class RebootsReconciler:
         if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
         # An earlier write that timed out may still have begun a reboot or evicted a pod, and the plan must
-        # see that. So bring the informers up to date. `check_guards` commits an empty transaction, which
-        # tells this master the store's current revision. It raises if this master no longer leads.
+        # see that. So bring the informers up to date. `check_guards` commits an empty transaction on the
+        # condition that this master still leads, or else raises. That updates `store.revision`.
         await self._objects.check_guards()
         for informer in (self._nodes, self._pods):
             await informer.wait_revision(self._objects.store.revision)
-        running, masters_down = await self._master_liveness()
-        steps = plan(self._observe(running, masters_down))
+        running_master_count, masters_down = await self._master_liveness()
+        steps = plan(self._observe(running_master_count, masters_down))
         for step in steps:
             await self._carry_out(step)
         # Reconcile again after the polling interval. An event may cause that earlier, but not within the
         # cooldown.
         return ReconcileResult(_ACTIVE_POLL_NS if steps else _IDLE_POLL_NS, _COOLDOWN_NS)
 
-    def _observe(self, masters: int, masters_down: Sequence[str]) -> RebootObserved:
+    def _observe(self, running_master_count: int, masters_down: Sequence[str]) -> RebootObserved:
         now = self._clock.wall_ns() // NS_PER_SECOND
         return RebootObserved(
             now=now,
@@ -137,7 +137,7 @@ class RebootsReconciler:
             pods_on=lambda node: self._pods.by_index(BY_NODE, node),
             workload=cache(self._workload),
             is_daemon_set=lambda uid: bool(self._daemon_sets.by_index(_BY_UID, uid)),
-            masters=masters,
+            masters=running_master_count,
             masters_away=masters_down,
             allows_automatic_reboots=self._is_in_window(now),
             volumes=self._volumes.list,
@@ -188,6 +188,6 @@ class RebootsReconciler:
 
 
 def _has_pending_reboot(node: core.Node) -> bool:
-    """Whether a node reports that it needs a reboot, or has a reboot that has not ended."""
+    """Whether a node reports that it needs a reboot, or has one that is not done, failed or cancelled."""
     reboot = reboot_of(node)
     return needs_reboot(node) or (reboot is not None and reboot.stage not in ENDED)

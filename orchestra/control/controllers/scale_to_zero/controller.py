@@ -5,7 +5,7 @@ time such as "10m". It *sleeps* while it is scaled to zero, with its former numb
 annotation ASLEEP. It *wakes* when that number is restored.
 
 Before it sleeps, a *survey* asks all nodes how long its Services have been idle, and its endpoints are
-*withdrawn*: marked as not ready. The agent on each node then holds new connections to those Services open
+*withdrawn*: marked as not ready. The agent on each node then makes new connections to those Services wait
 until a pod is ready again. A workload is *settled* while all its replicas are available and no rollout is in
 progress.
 
@@ -70,8 +70,8 @@ class _TrackedWorkload:
     """The state that the controller keeps for a workload between two reconciles."""
 
     state: SleepState
-    # The names of its Services and the uids of its pods, or empty while it is not settled. Any change of this
-    # set restarts the idle time.
+    # The names of its Services and the uids of its pods, or empty while it is not settled. When this set
+    # changes while the workload is awake, its idle time is counted from zero again.
     services_and_pods: frozenset[str] = field(default_factory=frozenset)
     # The reason why it cannot sleep that was last reported in an event, or "".
     obstacle: str = ""
@@ -105,7 +105,7 @@ class ScaleToZeroReconciler:
         # The index adds a workload's uid to this queue when the workload or the set of its Services changes,
         # and when a node or the API server reports a client's connection to the workload.
         self.queue = scale_to_zero_index.queue
-        # Knows which requests the API server is currently proxying to workloads and Services.
+        # Knows which requests the API server is currently proxying to a workload's pods or to a Service.
         self._service_use = service_use
         self._objects = context.objects
         self._clock = context.clock
@@ -130,11 +130,13 @@ class ScaleToZeroReconciler:
             informers.of(MUTATING_WEBHOOK_CONFIGURATION),
             informers.of(VALIDATING_WEBHOOK_CONFIGURATION),
         )
-        others = (self._pods, self._slices, self._namespaces, informers.of(NODE))
         self.informers: tuple[Informer, ...] = (
             *scale_to_zero_index.informers,
             *self._webhook_configurations,
-            *others,
+            self._pods,
+            self._slices,
+            self._namespaces,
+            informers.of(NODE),
         )
         # The functions that unsubscribe the handlers.
         self.unsubscribers = [
@@ -224,7 +226,8 @@ class ScaleToZeroReconciler:
             # `has_pending_use` marks a reported connection or request that has not been handled yet. For a
             # sleeping workload it stays set, so that a delayed or failed wake is retried.
             entry.has_pending_use = False
-        # The endpoints are withdrawn as soon as one survey has found the workload idle.
+        # `idle_surveys` counts the consecutive surveys that have found the workload idle. The endpoints are
+        # withdrawn from the first one on.
         was_found_idle = plan.state.idle_surveys > 0
         self._scale_to_zero_index.set_endpoints_withdrawn(entry, was_found_idle)
         if plan.obstacle and plan.obstacle != tracked.obstacle:
@@ -298,10 +301,11 @@ class ScaleToZeroReconciler:
         is_settled = _is_settled(entry, pods)
         return SleepObserved(
             # The idle time after which the workload should sleep, or 0 if it never should.
-            idle_ns_of(entry.kind, workload),
+            idle_ns=idle_ns_of(entry.kind, workload),
             # Only a sleeping workload has a number of replicas to wake with.
             is_asleep=bool(waking_replicas(workload)),
-            # `entry.services` maps the name of each Service to whether it has a cluster IP.
+            # A workload is reachable if it has a Service with a cluster IP. `entry.services` maps the name of
+            # each Service to whether it has one.
             is_reachable=any(entry.services.values()),
             # These Services select some of its pods but not its template, and so could not wake it. During a
             # rollout they do not count, because a Service may still select the pods of an earlier template.
@@ -312,8 +316,8 @@ class ScaleToZeroReconciler:
             # A request is open while the API server proxies it to one of the workload's pods or Services.
             is_used=entry.has_pending_use or any(map(self._service_use.has_open_request, (uid, *services))),
             has_pods=bool(pods),
-            # `is_listed` becomes False once the EndpointSlices show the withdrawal of the endpoints, which is
-            # some time after `are_endpoints_withdrawn` is set.
+            # Whether its pods still count as ready endpoints. This becomes False only when the EndpointSlices
+            # show the withdrawal, some time after `are_endpoints_withdrawn` is set.
             is_listed=not entry.are_endpoints_withdrawn or _has_ready_endpoint(slices, pods),
             survey_result=self.surveys.take_result(uid),
         )

@@ -2,8 +2,8 @@
 
 Source: kube-scheduler's InterPodAffinity. See `contract.py` for the plugin interfaces.
 
-A `PodShape` has the fields of a pod that affect scheduling. A "placed" pod is bound to a node or assumed on
-one. The `view` has all nodes and placed pods. Sets of nodes are bitmasks.
+A `PodShape` has the fields of a pod that affect scheduling. A "placed" pod is bound to a node, or has been
+given a node and awaits its binding. The `view` has all nodes and placed pods. Sets of nodes are bitmasks.
 
 An affinity term's `scope` is its label selector and namespaces, and `key` is its topology key. Its `weight`
 is negative for anti-affinity, and is 1 or -1 if the term is required.
@@ -12,9 +12,9 @@ is negative for anti-affinity, and is 1 or -1 if the term is required.
 `occupied` is the set of nodes whose domain has any. `PodQuery(scopes)` matches the pods that every one of the
 scopes selects, and `PodQuery(term=...)` the pods that declare that term themselves.
 
-An `Exclusion` has the nodes that one rule forbids, and the reason for the FailedScheduling message. It is
-resolvable if evicting pods may remove it. A `NodesByValue` maps a number, such as a score, to the set of
-nodes that have it.
+An `Exclusion` has the nodes that one term (its `rule`) forbids, and the reason for the FailedScheduling
+message. It is resolvable if evicting pods may remove it, and its `counter` tells preemption which pods those
+are. A `NodesByValue` maps a number, such as a score, to the set of nodes that have it.
 """
 
 from collections.abc import Iterator
@@ -41,7 +41,7 @@ class InterPodAffinity:
         """Yields the nodes that each required term excludes."""
         topology = view.topology
         terms = shape.rules.terms
-        # As in Kubernetes, API validation accepts some invalid selectors. Such a pod fits no node.
+        # As in Kubernetes, API validation accepts some invalid selectors. A pod with one fits no node.
         if shape.rules.selector_error:
             yield Exclusion(
                 view.node_index.all,

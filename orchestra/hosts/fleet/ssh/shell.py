@@ -8,9 +8,10 @@ The host reports its progress by printing "markers", unique strings that `script
 
 1. `login_command` starts sh, through sudo if necessary. If sudo needs a password, it prints the marker
    PROMPT.
-2. That sh prints the marker READY, and reads one line, the `script_line`, with the script and its arguments.
-3. After the script, sh prints a final marker. `exit_code` reads the script's exit code from it, or returns
-   None if it is missing. `script_output` returns the text before it.
+2. That sh prints the marker READY to both stdout and stderr. It then reads one line, the `script_line`, with
+   the script and its arguments.
+3. After the script, sh prints a final marker to both streams. `exit_code` reads the script's exit code from
+   the one in stdout, or returns None if it is missing. `script_output` returns the text before the marker.
 """
 
 import asyncio
@@ -66,7 +67,7 @@ _CHUNK_BYTES = 256 << 10
 # If the path of the system's temporary folder is longer than this, the control sockets go into /tmp. The path
 # of a Unix socket is limited to about 100 bytes, and must also hold a subfolder, the socket's name, and a
 # suffix of 17 bytes that ssh adds while it creates the socket.
-_FOLDER_LENGTH_MAX = 50
+_TEMP_PATH_LENGTH_MAX = 50
 
 
 @dataclass(frozen=True)
@@ -144,17 +145,17 @@ class _Connection:
             await control_master.close()
         self._socket.unlink(missing_ok=True)
 
-    async def _ssh(self, mode: str, command: str) -> SshProcess:
-        options = [mode, *self._options, *(self._default_overrides or ())]
+    async def _ssh(self, first_option: str, command: str) -> SshProcess:
+        options = [first_option, *self._options, *(self._default_overrides or ())]
         # `target` is the host name, alias or address that ssh connects to.
         return await SshProcess.start([*options, "--", self._host.target, command])
 
-    async def _open(self, mode: str, command: str) -> SshProcess:
+    async def _open(self, control_master_option: str, command: str) -> SshProcess:
         """Logs in, and returns when the host has started the command or ssh has ended."""
         async with AsyncExitStack() as on_failure, asyncio.timeout(_LOGIN_SECONDS):
             if self._default_overrides is None:
                 self._default_overrides = await self._read_default_overrides()
-            process = await self._ssh(mode, command)
+            process = await self._ssh(control_master_option, command)
             on_failure.push_async_callback(process.close)
             await process.wait_until(lambda: READY in process.out.data or PROMPT in process.err.data)
             on_failure.pop_all()
@@ -171,7 +172,7 @@ class _Connection:
 
     async def _read_default_overrides(self) -> list[str]:
         """Asks ssh for its effective configuration, and returns the options that replace its defaults."""
-        process = await self._ssh(mode="-G", command="true")
+        process = await self._ssh("-G", command="true")
         try:
             if await process.wait():
                 raise Unreachable(explain_ssh_failure(self._host, process.err.text()))
@@ -337,13 +338,13 @@ def _open_input(stdin: bytes | Path) -> BinaryIO:
 class SshPool:
     """Owns the SSH connections to a set of hosts. It is an async context manager that closes them on exit.
 
-    `config` is a file for `ssh -F`. `password` asks the user for a sudo password: it is called with a prompt,
-    in a separate thread.
+    `config` is a file for `ssh -F`. `ask_password` asks the user for a sudo password: it is called with a
+    prompt, in a separate thread.
     """
 
-    def __init__(self, config: str = "", password: Callable[[str], str] | None = None) -> None:
+    def __init__(self, config: str = "", ask_password: Callable[[str], str] | None = None) -> None:
         self._config = config
-        self._passwords = SudoPasswords(password) if password else None
+        self._passwords = SudoPasswords(ask_password) if ask_password else None
         self._logins = asyncio.Semaphore(_LOGINS_MAX)
         self._shells: dict[tuple[str, ...], RemoteShell] = {}
         self._exit_stack = AsyncExitStack()
@@ -351,7 +352,7 @@ class SshPool:
     async def __aenter__(self) -> Self:
         # Each host takes six file descriptors or more, and macOS's default limit is 256.
         raise_open_files_limit()
-        parent = None if IS_WINDOWS or len(tempfile.gettempdir()) <= _FOLDER_LENGTH_MAX else "/tmp"
+        parent = None if IS_WINDOWS or len(tempfile.gettempdir()) <= _TEMP_PATH_LENGTH_MAX else "/tmp"
         self._socket_folder = Path(tempfile.mkdtemp(prefix="orchestra-ssh-", dir=parent))
         self._exit_stack.callback(shutil.rmtree, self._socket_folder)
         return self

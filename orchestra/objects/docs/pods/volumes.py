@@ -8,8 +8,7 @@ from collections.abc import Mapping
 
 _ITEMS = "The keys to include, and their paths. Default: all keys, as files of the same name."
 _MODE = "The permission bits of files that do not specify a mode. Default 0644."
-# The text for `defaultUser`. Each item of a volume can override that default with its own `user` field.
-_USER = "The owner of files that do not specify a user."
+_DEFAULT_USER = "The owner of files that do not specify a user."
 _OPTIONAL = "Whether the pod may start while the object is missing. The files appear once it exists."
 
 VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
@@ -65,7 +64,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     "ConfigMapVolumeSource": {
         "": "The keys of a config map, as files.",
         "defaultMode": _MODE,
-        "defaultUser": _USER,
+        "defaultUser": _DEFAULT_USER,
         "items": _ITEMS,
         "name": "The config map's name.",
         "optional": _OPTIONAL,
@@ -73,7 +72,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     "SecretVolumeSource": {
         "": "The keys of a secret, as files.",
         "defaultMode": _MODE,
-        "defaultUser": _USER,
+        "defaultUser": _DEFAULT_USER,
         "items": _ITEMS,
         "optional": _OPTIONAL,
         "secretName": "The secret's name.",
@@ -81,13 +80,13 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     "DownwardAPIVolumeSource": {
         "": "Fields of the pod as files.",
         "defaultMode": _MODE,
-        "defaultUser": _USER,
+        "defaultUser": _DEFAULT_USER,
         "items": "The files.",
     },
     "ProjectedVolumeSource": {
         "": "Several sources in one directory.",
         "defaultMode": _MODE,
-        "defaultUser": _USER,
+        "defaultUser": _DEFAULT_USER,
         "sources": "The sources of the files.",
     },
     "VolumeProjection": {

@@ -2,10 +2,12 @@
 
 A master is a control plane server. Its copy has two parts, both defined in `trust_v1.proto`. The keyring
 holds the secret keys. The Trust record lists the cluster's certificate authorities ("authorities"), of which
-the last one signs. Old ones are retired, which means that nodes and clients no longer trust them. The record
-also has the keyring, encrypted ("wrapped") for each master, and the cluster's stage. An open cluster has no
-access control, and `orchestra cluster secure` takes it from OPEN through PREPARING (the masters get their
-keys) and MOVING (credentials work, but are not required yet) to SECURE.
+the last one signs. An older one can be *retired*: nodes and clients then no longer trust it. The record also
+has the newest keyring, encrypted ("wrapped") for each master, and that keyring's version (`keyring_version`).
+
+The record's `stage` is the cluster's progress toward access control. An open cluster allows everything, and
+`orchestra cluster secure` takes it from OPEN through PREPARING (the masters get their keys) and MOVING
+(credentials work, but are not required yet) to SECURE.
 
 A founding authority is a temporary one. The masters of a new cluster derive it from a shared token, to trust
 each other until the first real authority exists.
@@ -88,7 +90,7 @@ class MasterKeys:
                 # that was switched off during a CA rotation must still connect with its old certificate.
                 b"".join(each.certificate for each in trust.authorities),
                 # This master's certificate has the common name `system:master:NAME`.
-                self._chain(MASTER_PREFIX + self.name, self.public_key, hosts),
+                self._issue_chain(MASTER_PREFIX + self.name, self.public_key, hosts),
                 self._private_key,
                 requires_client=False,
                 # The port also accepts plain text. Callers on this machine may use it. A remote caller that
@@ -102,6 +104,7 @@ class MasterKeys:
 
         Raises: BadRequest; OrchestraError if the record and this master's keys are of different clusters.
         """
+        # A keyring of this cluster has the key of at least one authority that is not a founding one.
         if (
             trust.keyring_version
             and self.keyring.version
@@ -192,22 +195,26 @@ class MasterKeys:
             ) from None
 
     def certificate(self, name: str = "", public_key: bytes = b"") -> identity.Certificate:
-        """Returns the trusted CA certificates and, given a key, a client certificate. Raises: BadRequest."""
+        """Returns the trusted CA certificates and, given a key, a new client certificate for `name`.
+
+        Raises: BadRequest.
+        """
         return identity.Certificate(
-            certificate=self._chain(name, public_key) if public_key else b"",
+            certificate=self._issue_chain(name, public_key) if public_key else b"",
             authorities=b"".join(each.certificate for each in trust_record.trusted_authorities(self.trust)),
             # This version changes whenever the list of trusted authorities does.
             version=trust_record.authorities_version(self.trust),
         )
 
-    def _chain(self, name: str, public_key: bytes, hosts: Sequence[str] = ()) -> bytes:
+    def _issue_chain(self, name: str, public_key: bytes, hosts: Sequence[str] = ()) -> bytes:
         signer, chain = self.signer()
         return issue_certificate(name, public_key, signer, hosts) + chain
 
     def signer(self) -> tuple[bytes, bytes]:
-        """Returns the newest authority's private key that this master has, and its cross-certificates.
+        """Returns the private key with which this master signs, and the cross-certificates for it.
 
-        Those certificates let a client that trusts only an earlier authority verify what the key signs.
+        The key is that of the newest authority whose key this master has. The cross-certificates let a client
+        that trusts only an earlier authority verify what the key signs.
         """
         authorities = list(self.trust.authorities)
         while authorities[-1].id not in self.keyring.authority_keys:
@@ -226,8 +233,10 @@ class MasterKeys:
         server may not have loaded the CA certificate for the newest one yet.
         """
         keys = self._trusted_keys()
-        # `Tls` takes the trusted CA certificates (none here), then the client's certificate and its key.
-        return Tls(b"", *front_proxy_client(FRONT_PROXY_NAME, keys[0])) if keys else None
+        if not keys:
+            return None
+        certificate, key = front_proxy_client(FRONT_PROXY_NAME, keys[0])
+        return Tls(certificate=certificate, key=key)
 
     def _trusted_keys(self) -> list[bytes]:
         held = self.keyring.authority_keys
@@ -236,8 +245,8 @@ class MasterKeys:
     def is_master(self, subject: CertificateSubject, authority: str) -> bool:
         """Whether a certificate is a master's. `authority` is the ID of the authority that verified it.
 
-        Under a current authority the signature is enough, because this master's Trust record may not list a
-        new master yet. Under a retired authority, the key must be a listed master's.
+        If that authority is not retired, its signature is enough, because this master's Trust record may not
+        list a new master yet. If it is retired, the certificate's key must be a listed master's.
         """
         # Only masters get certificates that are valid for a TLS server.
         return subject.is_server and (

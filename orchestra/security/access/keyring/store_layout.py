@@ -7,12 +7,12 @@ secret with which a machine joins the cluster.
 from typing import Final
 
 PREFIX: Final = b"/orchestra/"
-# The message `Trust`. It has the cluster's certificate authorities, and the secret keys with which the
-# cluster signs, and encrypts Secrets. It has the secret keys once for each master, encrypted so that only
-# that master can read them.
+# The message `Trust`. It has the cluster's certificate authorities, and the cryptographic keys that sign
+# certificates and tokens and that encrypt Secrets. Each master gets its own copy of those, encrypted so that
+# only that master can read it.
 TRUST: Final = PREFIX + b"trust"
 # The prefix of the credentials of users and nodes, and of join tokens. The credential's ID follows.
 CREDENTIALS: Final = PREFIX + b"credentials/"
-# A key with an empty value, which is rewritten with every change of TRUST or of a credential. A master checks
-# this one key's revision to find out whether its cache of all those values is current.
+# This entry has an empty value, and is rewritten with every change of TRUST or of a credential. A master
+# checks this entry's revision to find out whether its cache of all those values is current.
 CHANGES: Final = PREFIX + b"changes"

@@ -50,7 +50,7 @@ class Converter:
     async def served(
         self, objects: "Sequence[custom.CustomObject]", target: Any
     ) -> "list[custom.CustomObject]":
-        """Returns stored objects as they are served in the version `target`.
+        """Returns stored objects as they are served in `target`, a `CustomVersion`.
 
         Each object is first pruned and defaulted in the version in which it is stored. Raises: InternalError.
         """
@@ -60,12 +60,12 @@ class Converter:
                 await asyncio.sleep(0)
             stored_versions = [_stored_version(obj, target) for obj in batch]
             pairs = list(zip(stored_versions, batch, strict=True))
-            stale = [
+            to_prune = [
                 (stored_version, obj)
                 for stored_version, obj in pairs
                 if obj.schemaHash != stored_version.schema_hash
             ]
-            pruned = await run_in_thread_if_long(_needs_thread(stale), partial(_prune_and_default, pairs))
+            pruned = await run_in_thread_if_long(_needs_thread(to_prune), partial(_prune_and_default, pairs))
             found += await self.converted(pruned, target)
         return found
 
@@ -81,11 +81,11 @@ class Converter:
             return objects
         has_webhook = bool(target.definition.webhook)
         copies = await self.by_webhook(others, target) if has_webhook else [*map(copy_of, others)]
-        stale = [(target, obj) for obj in copies if obj.schemaHash != target.schema_hash]
+        to_prune = [(target, obj) for obj in copies if obj.schemaHash != target.schema_hash]
         # As in Kubernetes, `finish_conversion` prunes an object, but sets no defaults.
         finished = iter(
             await run_in_thread_if_long(
-                _needs_thread(stale), lambda: [*map(target.finish_conversion, copies)]
+                _needs_thread(to_prune), lambda: [*map(target.finish_conversion, copies)]
             )
         )
         return [obj if obj.apiVersion == target.api_version else next(finished) for obj in objects]
@@ -103,8 +103,8 @@ class Converter:
             body = await run_in_thread_if_long(
                 sum(obj.ByteSize() for obj in objects) > OFFLOAD_THRESHOLD_BYTES, review.request
             )
-            # The context variable `AUTHOR` says who makes the request. If that is a controller and the
-            # webhook is slow, `waiting()` starts an extra worker task to reconcile its other objects.
+            # The context variable `AUTHOR` says who makes the request. If that is a controller, `waiting()`
+            # tells it that one of its workers is blocked, so that it can start an extra one.
             with AUTHOR.get().waiting():
                 response_body = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
@@ -161,7 +161,7 @@ def _stored_version(obj: "custom.CustomObject", target: CustomVersion) -> Custom
     definition = target.definition
     stored_version: CustomVersion | None = definition.versions.get(obj.apiVersion)
     # If a deleted object's last state is no longer in the store's history, its DELETED watch event carries a
-    # stub with only the name and the namespace. A stub's apiVersion need not be a version of the CRD.
+    # stub with only the name and the namespace. A stub has the placeholder apiVersion "GROUP/".
     stub_api_version = target.stored.api_version
     if stored_version is None and definition.webhook and obj.apiVersion != stub_api_version:
         raise InternalError(

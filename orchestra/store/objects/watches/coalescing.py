@@ -18,30 +18,33 @@ from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEven
 CHANGES_PER_SECOND: Final = 200
 # The longest time for which events are held back.
 SECONDS_MAX: Final = 5.0
-# Reading ahead stops once events for this many objects are held back. The limit keeps a takeover short,
-# because a new leader must apply those events to its cache before its controllers start.
+# Coalescing stops once events for this many objects are held back. The limit keeps a takeover short, because
+# a new leader must apply those events to its cache before its controllers start.
 OBJECTS_MAX: Final = 4000
 
 
 class Coalescer:
-    """Reads ahead in a watch, and keeps the newest change of each object."""
+    """Reads several batches of a watch before it passes any on, and keeps each object's newest change."""
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
         # Measures the rate of changes: each takes one token, and the balance may become negative.
         # `debt_limit_ns` limits that deficit to what is refilled in one second.
-        self._pace = TokenBucketLimiter(CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND)
-        # The watch, while `coalesce` reads ahead in it. Setting this to None ends the reading.
+        self._rate_meter = TokenBucketLimiter(
+            CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND
+        )
+        # The watch, while `coalesce` reads from it. Setting this to None ends the reading.
         self._watch: ObjectWatch | None = None
 
     async def coalesce(
         self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]
     ) -> ObjectBatch[ObjectT]:
         """Returns `first`, merged with the following batches during a burst. Raises the watch's errors."""
-        # The delay is 0 while the rate is below the limit.
-        delay_ns = self._pace.spend(self._now_ns(), tokens=len(first.events))
-        if not delay_ns:
+        # `spend` returns the time until the balance is no longer negative.
+        is_burst = self._rate_meter.spend(self._now_ns(), tokens=len(first.events)) > 0
+        if not is_burst:
             return first
+        # By the object's key in the store.
         newest: dict[bytes, ObjectEvent[ObjectT]] = {}
         batch = first
         self._watch = watch
@@ -57,7 +60,7 @@ class Coalescer:
                 if following is None:
                     return ObjectBatch(batch.revision, list(newest.values()))
                 batch = following
-                self._pace.spend(self._now_ns(), tokens=len(batch.events))
+                self._rate_meter.spend(self._now_ns(), tokens=len(batch.events))
         finally:
             timer.cancel()
             self._watch = None
