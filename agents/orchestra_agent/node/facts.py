@@ -102,10 +102,10 @@ def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[
     if build_target.platform.variant:
         # The version of 32-bit Arm, such as v7.
         found[VARIANT] = build_target.platform.variant
-    # A rootless agent, which an ordinary user has started, publishes that user's uid.
+    # If an ordinary user has started the agent, a label has that user's uid. `host_uid` is 0 for root.
     if user := user_ids.host_uid():
         found[USER_LABEL] = str(user)
-    # It also publishes how many uids are mapped in its user namespace. Containers can run only as those.
+    # If such an agent runs in a user namespace, containers can run only as the `count` uids mapped there.
     if user_ids.agent_namespace.count:
         found[IDS_LABEL] = str(user_ids.agent_namespace.count)
     if board := label_value(model()):
@@ -140,8 +140,8 @@ def addresses(name: str, address: str) -> list[core.NodeAddress]:
 def network_condition(address: str, is_assigned: bool, now_ns: int) -> core.NodeCondition:
     """Returns the Node condition NetworkUnavailable. `is_assigned` is whether the machine has `address`.
 
-    While no interface has that IP address, a pod is not started if it shares the node's network namespace (as
-    with hostNetwork) and one of its containers lists `ports`.
+    While no interface has that IP address, the agent does not start pods that would listen on it: those that
+    have no network namespace of their own, and that declare `ports`.
     """
     now = time_from_ns(now_ns)
     return core.NodeCondition(
@@ -242,11 +242,11 @@ class LoadMeter:
         share = (busy - self._busy) / (total - self._total) if total > self._total else 0.0
         self._busy = busy
         self._total = total
-        total, free = total_and_available_memory()
+        total_memory, available_memory = total_and_available_memory()
         return MachineUsage(
-            int(share * 1000 * (os.cpu_count() or 1)),
-            total - free,
-            disk_free_bytes(self._data_dir),
+            cpu_millis=int(share * 1000 * (os.cpu_count() or 1)),
+            memory_bytes=total_memory - available_memory,
+            disk_free_bytes=disk_free_bytes(self._data_dir),
         )
 
 

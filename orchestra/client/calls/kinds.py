@@ -99,7 +99,7 @@ class KindCalls:
         problem = ""
         while not problem:
             try:
-                # The master brings its view of the CRDs up to date before it answers.
+                # This raises NotFound as long as the kind is not served.
                 await self.kind(f"{kind}.{version}.{group}")
                 break
             except NotFound:
@@ -110,7 +110,7 @@ class KindCalls:
                 await asyncio.sleep(backoff.next_ms() / 1000)
         self._definitions.pop((api_version, kind), None)
         if problem:
-            # The error's `kind` names the missing resource. A CRD's name, PLURAL.GROUP, does that.
+            # The error's `kind` is the missing resource, as PLURAL.GROUP. That is also the CRD's name.
             raise NotFound(f'the definition "{name}" is not established: {problem}', kind=name)
 
     async def _naming_conflict(self, name: str) -> str:

@@ -74,8 +74,8 @@ class PartialFile:
         reserve = reserved_bytes(usage.total)
         if usage.free - len(data) < reserve:
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
-        # The master's machine may also run pods. This raises ENOSPC if the data would leave so little free
-        # space that a node with default settings would be close to evicting them.
+        # The master's machine may also be a node. This raises ENOSPC if the data would bring the free space
+        # close to the default threshold at which a node evicts pods.
         DiskBudget(self.path.parent).check(len(data))
         with self.path.open("r+b") as file:
             file.seek(self.size)
@@ -205,7 +205,7 @@ class RegistryDisk:
             raise Unavailable(f"{self.path(digest)} is damaged: delete it")
 
     def sweep(self, wanted: Container[str], before_seconds: float) -> None:
-        """Removes the pieces that are not `wanted` and were last written before a Unix time."""
+        """Removes the pieces not in `wanted` that were last written before the Unix time `before_seconds`."""
         for path in self._pieces.glob("*"):
             with self._lock, _locked(self._pieces):
                 if path.name not in wanted and path.stat().st_mtime < before_seconds:

@@ -14,7 +14,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects.schedules import Schedule
 
 SUFFIX = ".snapshot"
-# How far the clocks of two masters may differ.
+# How far the clocks of two masters (the control plane servers, which take the backups) may differ.
 SKEW_SECONDS = 600
 _NAME = re.compile(r"orchestra-([0-9a-f]{12})-([0-9]{8}T[0-9]{6}Z)\.snapshot")
 
@@ -58,7 +58,7 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
         # while the operator is still watching.
         return 0
     if last > now + SKEW_SECONDS:
-        # `last` is in the future, so a clock was wrong, perhaps by years. Return a time that has just passed,
+        # `last` is in the future, so a clock was wrong, perhaps by years. Return a time in the recent past,
         # so that a backup is due now.
         return now - SKEW_SECONDS
     # This is the last scheduled time after `last` and up to `now`, or None.

@@ -7,8 +7,8 @@ is accessed (`SchemaType.read`).
 
 A type's `kind` is a name such as "int", "list" or "object", and has nothing to do with API kinds. "dyn" is
 CEL's dynamic type, which here stands for an int-or-string. A type's `params` are its type arguments: the item
-type of a list, or the key and value types of a map. `kind_of` returns the name of a value's CEL type, which
-is "map" for the view of any JSON object. The sentinel ABSENT marks a missing key, because None is CEL's null.
+type of a list, or the key and value types of a map. `kind_of` returns the name of a value's type at run time,
+where an "object" is a "map" too. The sentinel ABSENT marks a missing key, because None is CEL's null.
 
 A view's methods `equals` and `plus` implement CEL's `==` and `+`. Their argument `run` is the current
 evaluation. `run.charge_work(n)` counts n visited values against a limit, and aborts the evaluation beyond it.
@@ -104,7 +104,7 @@ def type_of_schema(
 
     resource_root: the value is a whole API object, so it also has `apiVersion`, `kind`, `metadata.name` and
         `metadata.generateName`. `x-kubernetes-embedded-resource` has the same effect.
-    name: the type's name in error messages. Object types with the same name count as the same type.
+    name: the name of an object type, which error messages show. Object types are compared by name only.
     resolve: is called with each schema before it is read, and may replace a `$ref` with its target.
     The schema must be well-formed, of bounded depth, and not change afterwards.
     """
@@ -168,8 +168,8 @@ class SchemaType(CelType):
         # A request's size without the two brackets or quotes around the value.
         room = REQUEST_BYTES_MAX - 2
         if self.kind in ("list", "map"):
-            # The overhead is the bytes that Kubernetes adds to each element's size. In a list that is the
-            # comma. In a map it also covers the key, its quotes and the colon.
+            # The overhead is the bytes that each element takes in JSON besides its value, as Kubernetes
+            # estimates them: the comma, and in a map also the key, its quotes and the colon.
             bound, overhead = ("maxItems", 1) if self.kind == "list" else ("maxProperties", 6)
             if schema.get(bound) is not None:
                 return max(int(schema[bound]), 0)
@@ -333,7 +333,7 @@ class _JsonList(ListView):
     """A view of a JSON list.
 
     If its `x-kubernetes-list-type` is `set` or `map`, it is "keyed": `==` ignores the order, and in `a + b`
-    an item of `b` replaces the item of `a` that has the same key.
+    an item of `b` replaces the item of `a` that has the same key. In a set, the key is the whole item.
     """
 
     __slots__ = ("_items", "_read", "_type")

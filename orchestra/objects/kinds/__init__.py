@@ -88,8 +88,8 @@ _IN_STORAGE_MODULE = ("PersistentVolume", "PersistentVolumeClaim")
 class Kind(Generic[ObjectT_co]):
     """The names of one kind. There is one instance for each kind, so kinds are compared with `is`.
 
-    The type argument is the kind's message class: `POD` is a `Kind[core.Pod]`. Stores, caches and the client
-    take the type of their results from it.
+    The type argument is the kind's message class: `POD` is a `Kind[core.Pod]`, so that a call such as
+    `client.get(POD, ...)` has the result type Pod.
 
     number: the kind's value in `api.Kind`, and the number of its field in `api.Object`. 0 for a custom kind.
     scalable: the kind has the subresource `scale`, and so `spec.replicas` and replica counts in its status.
@@ -237,7 +237,7 @@ def added_kind(group: str, kind: str, plural: str, namespaced: bool = True) -> A
 _ALL = ("all",)
 _ADMISSION = "admissionregistration.k8s.io/v1"
 _CERTIFICATES = "certificates.k8s.io/v1"
-_DEVICES = "resource.k8s.io/v1"
+_DYNAMIC_RESOURCES = "resource.k8s.io/v1"
 _FLOW_CONTROL = "flowcontrol.apiserver.k8s.io/v1"
 _NETWORKING = "networking.k8s.io/v1"
 _RBAC = "rbac.authorization.k8s.io/v1"
@@ -281,17 +281,19 @@ VOLUME_ATTRIBUTES_CLASS: "Kind[storage.VolumeAttributesClass]" = Kind(
     18, "VolumeAttributesClass", "volumeattributesclasses", _STORAGE, namespaced=False, short_names=("vac",)
 )
 DEVICE_CLASS: "Kind[resource.DeviceClass]" = Kind(
-    19, "DeviceClass", "deviceclasses", _DEVICES, namespaced=False
+    19, "DeviceClass", "deviceclasses", _DYNAMIC_RESOURCES, namespaced=False
 )
-RESOURCE_CLAIM: "Kind[resource.ResourceClaim]" = Kind(20, "ResourceClaim", "resourceclaims", _DEVICES)
+RESOURCE_CLAIM: "Kind[resource.ResourceClaim]" = Kind(
+    20, "ResourceClaim", "resourceclaims", _DYNAMIC_RESOURCES
+)
 RESOURCE_CLAIM_TEMPLATE: "Kind[resource.ResourceClaimTemplate]" = Kind(
-    21, "ResourceClaimTemplate", "resourceclaimtemplates", _DEVICES
+    21, "ResourceClaimTemplate", "resourceclaimtemplates", _DYNAMIC_RESOURCES
 )
 RESOURCE_SLICE: "Kind[resource.ResourceSlice]" = Kind(
-    22, "ResourceSlice", "resourceslices", _DEVICES, namespaced=False
+    22, "ResourceSlice", "resourceslices", _DYNAMIC_RESOURCES, namespaced=False
 )
 DEVICE_TAINT_RULE: "Kind[resource.DeviceTaintRule]" = Kind(
-    23, "DeviceTaintRule", "devicetaintrules", _DEVICES, namespaced=False
+    23, "DeviceTaintRule", "devicetaintrules", _DYNAMIC_RESOURCES, namespaced=False
 )
 PRIORITY_CLASS: "Kind[scheduling.PriorityClass]" = Kind(
     24, "PriorityClass", "priorityclasses", "scheduling.k8s.io/v1", namespaced=False, short_names=("pc",)
@@ -419,8 +421,8 @@ _BY_MESSAGE = _ByMessage()
 def kind_of(obj: ObjectT) -> Kind[ObjectT]:
     """Returns the kind of an object.
 
-    There are two classes of custom objects. A master uses the message CustomObject, which has the kind's
-    names as fields. A client uses `served.ParsedObject`, which has the kind in its attribute `custom_kind`.
+    A custom object has one of two classes. In a master it is a CustomObject message, from whose fields the
+    kind is looked up. In a client it is a `ParsedObject` (`served.py`), whose `custom_kind` is the kind.
 
     Raises: KeyError for a message that is only a part of an object, such as a PodSpec.
     """

@@ -1,11 +1,12 @@
-"""Computes the managed fields of an object that is about to be stored. The store's write path calls it.
+"""Computes the managed fields of an object that is about to be stored in the cluster's database (the store).
 
 The terms are:
 
-- entries: the parsed metadata.managedFields, a map from each owner (manager and operation) to its fields;
+- entries: the parsed metadata.managedFields, a map from each owner to its fields. An owner consists of the
+  manager, operation, API version and subresource;
 - pack: the compressed bytes in which the store keeps the entries (see `packing`);
 - scope: the field manager, form, subresource and Unix time (`seconds`) of a write;
-- form: an object that describes a kind in one API version, such as Deployment in apps/v1;
+- form: the description of a kind in one API version, such as Deployment in apps/v1;
 - internal write: a write by Orchestra's own controllers or agents (the nodes' daemons, like the kubelet). Its
   scope has no manager;
 - live: the currently stored object, or its pack.
@@ -86,8 +87,8 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
 def pack_kept_by_internal_status_write(old: ApiObject) -> bytes | None:
     """Returns the object's pack if an internal write of its status leaves the pack unchanged, or else None.
 
-    Most writes in a cluster are internal status writes, so it saves time not to record them. That is done
-    only while no manager owns a field of the status, because a write would have to take it from that manager.
+    Most writes in a cluster are internal status writes, so to save time they get no entry. But if a manager
+    owns a field of the status, they are recorded after all, since they may take that field from the manager.
     """
     live = packing.pack_of(old.metadata)
     return live if _has_no_status_owner[live] else None

@@ -36,6 +36,7 @@ class CsiStorageCapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     ) -> None:
         presence_changed = new.HasField("nodeTopology") != old.HasField("nodeTopology")
         if presence_changed or new.nodeTopology != old.nodeTopology:
+            # This records the error "field is immutable".
             errors.immutable("nodeTopology", new.nodeTopology)
         if new.storageClassName != old.storageClassName:
             errors.immutable("storageClassName", new.storageClassName)

@@ -4,9 +4,9 @@ Orchestra's built-in provisioner stores a PersistentVolume on one node, in a fol
 folder*. The volume can be moved to another node, and can have snapshots. A replicated volume also has a
 *replica*: a periodic copy on another node, to which the volume fails over if its node is lost.
 
-The command line requests an operation by writing a `Task` into the record, and the leading master's
-controller (`control.controllers.storage.volume_copies`) carries it out. During the last stages of a task the
-volume is *on hold*, which means that no pod may start with it.
+The command line requests an operation by writing a `Task` into the record, and the controller
+(`control.controllers.storage.volume_copies`) carries it out. During the last stages of a task the volume is
+*on hold*, which means that no pod may start with it.
 
 The record is one JSON annotation of the PersistentVolume, so it changes atomically with the volume's node and
 its hold. The field names of the dataclasses here are the keys of that JSON.
@@ -78,7 +78,7 @@ class Copy:
     time: int
     # In bytes.
     size: int = 0
-    # This is empty for data that was only set aside (renamed), and not copied.
+    # This is empty if none was computed, as when the volume's former data was only renamed to `folder`.
     checksum: str = ""
 
 
@@ -103,8 +103,8 @@ class Task:
     problem: str = ""
     # A description of the copied data, for the final message.
     summary: str = ""
-    # Volumes of the same pod move together, and enter each stage together. When this volume has finished the
-    # copying of its current stage and waits for the others, `ready` equals `stage`. Otherwise it is "".
+    # Volumes of the same pod move together, and enter each stage together. While this volume waits for the
+    # others, having finished the copying of its stage, this is the name of that stage. Otherwise it is "".
     ready: str = ""
 
 

@@ -5,9 +5,9 @@ report. When a worker's write waits for a webhook, the pool starts a replacement
 A "step" is one call of the workers' function, such as one reconcile. The replaced worker finishes its current
 step and then exits.
 
-The context variable `AUTHOR` holds an `Author`: the user as whom the current task writes. The store wraps
-each wait for a webhook in `with author.waiting():`. Each worker sets `waiting` to a context manager of its
-own, and so learns when it is blocked.
+The context variable `AUTHOR` holds an `Author`: the user as whom the current task writes. The code that calls
+admission webhooks wraps each wait for one in `with author.waiting():`. Each worker uses a copy of the author
+whose `waiting` is `_Worker._waiting`, and so learns when it is blocked.
 """
 
 import asyncio

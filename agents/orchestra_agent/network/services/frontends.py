@@ -7,8 +7,8 @@ and only as parsed addresses and numbers. This module does no I/O.
 
 A master is a control-plane server, which serves the Kubernetes API. A Service scales to zero if its workload
 is stopped when idle; the imported `service_may_sleep` tests for that. A `NetworkLayout` has the node's name,
-its address, and for each IP family the cluster's address ranges and the `gateway`, which is the node's own
-address in the pod network.
+its address and topology zone, and its `families`, of which the first is the primary IP family. Each has the
+cluster's address ranges and the `gateway`, which is the node's own address in the pod network.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -120,7 +120,8 @@ def frontends_of(
         chosen = endpoints_of(
             port, family_slices, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
-        # Orchestra announces the addresses of its own LoadBalancer pool by ARP or NDP, from a pod's node.
+        # Orchestra can assign load balancer IPs from a pool, like MetalLB, and announce them by ARP or NDP.
+        # With the traffic policy Local, the announcing node is one that has a pod of the Service.
         is_announced = rank is Rank.LOAD_BALANCER and not spec.loadBalancerClass and layout.in_pool(ip)
         # A Service that has scaled to zero may start its pod on any node, so the traffic policy Local is
         # ignored. An announced address does not need that, because it moves to the new pod's node.
@@ -142,8 +143,8 @@ def frontends_of(
                 continue
             is_internal = rank is Rank.CLUSTER_IP
             if is_served_by_other_proxy(service):
-                # A label such as service.kubernetes.io/service-proxy-name exempts the Service. Without an
-                # entry, the rule that rejects unknown cluster IPs would refuse the connection.
+                # The Service has the label service.kubernetes.io/service-proxy-name or the like. Without an
+                # EXEMPT frontend, the nftables rule that rejects unknown cluster IPs would block its clients.
                 if is_internal:
                     frontends[frontend] = NatTarget(Rank.EXEMPT)
                 continue
@@ -268,7 +269,7 @@ def routable_endpoints(
 ) -> tuple[Address, ...]:
     """Returns the endpoints of one IP version that the kernel may send connections to, sorted.
 
-    Loopback addresses are allowed only with `on_loopback`, because a hand-written EndpointSlice must not
+    Loopback addresses are left out unless `on_loopback` is set, because a hand-written EndpointSlice must not
     expose the node's 127.0.0.1 to clients.
     """
     routable = set()

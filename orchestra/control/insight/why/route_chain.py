@@ -1,8 +1,8 @@
 """Explains why requests do or do not arrive: from a URL through its routing rules and Services to pods.
 
-It extends CauseChain (`chain.py`), which explains workloads and pods. `service.py` creates one RouteChain for
-each question of the web dashboard and of the diagnostic commands `orchestra why` and `orchestra doctor`. The
-checks are those of `route_checks/`, which the dashboard's overview runs too.
+It extends CauseChain (`chain.py`), which explains workloads and pods. One RouteChain is created for each
+question of the web dashboard and of the diagnostic commands `orchestra why` and `orchestra doctor`. The
+checks themselves are in `route_checks/`.
 
 An "entry" is an Ingress, a Gateway or a Gateway API route, such as an HTTPRoute. It `is_ours` if Orchestra's
 proxy serves it, and not another controller. An "observation" is the result of one check, with one of the
@@ -130,6 +130,7 @@ class RouteChain(CauseChain):
         return pb.Explanation(steps=self._steps)
 
     async def _may_list_entry(self, name: ObjectName) -> bool:
+        # This is None if the API server has no such kind, as when its CRD is not installed.
         kind = self._objects.kinds.in_group(name.group, name.kind)
         return kind is not None and await self._permissions.may_list(kind, name.namespace)
 
@@ -172,8 +173,8 @@ class RouteChain(CauseChain):
             await yield_if_due(for_response=True)
             for backend in rule.backends:
                 first_rules.setdefault(backend, rule)
-        found = (self._find(kinds.SERVICE, each.namespace, each.service) for each in first_rules)
-        await self._probe(each for each in found if each is not None)
+        services = (self._find(kinds.SERVICE, each.namespace, each.service) for each in first_rules)
+        await self._probe(each for each in services if each is not None)
         checked = [
             (rule, backend, await self._services.check_backend(backend, is_proxied=entry.is_ours))
             for backend, rule in first_rules.items()
@@ -187,10 +188,10 @@ class RouteChain(CauseChain):
             # The observation is only a note, such as one about an ignored annotation.
             step.state = pb.WELL
         service_states = []
-        for rule, backend, found in (await self._check_backends(entry, rules))[:_SHOWN_MAX]:
+        for rule, backend, observation in (await self._check_backends(entry, rules))[:_SHOWN_MAX]:
             name = ObjectName(backend.namespace, backend.service, kinds.SERVICE.kind)
             service_states.append(
-                await self._explain_service(name, [found], depth + 1, f"{rule} leads to it.")
+                await self._explain_service(name, [observation], depth + 1, f"{rule} leads to it.")
             )
         if pb.BAD in service_states and step.state != pb.BAD:
             step.state = pb.BAD
@@ -235,24 +236,25 @@ class RouteChain(CauseChain):
                     step.state = pb.BAD
         return step.state
 
-    def _add_closed_port(self, service: core.Service, found: Observation, depth: int) -> None:
-        """Adds the container that fails to listen on a targetPort. Its log often shows the port it uses."""
-        # Only the observation that a pod does not listen on the targetPort has a pod's name in `found.pod`.
-        pod = self._find(kinds.POD, service.metadata.namespace, found.pod) if found.pod else None
+    def _add_closed_port(self, service: core.Service, observation: Observation, depth: int) -> None:
+        """Adds steps for a pod and its container, if the observation is that its targetPort is closed."""
+        # `observation.pod` is that pod's name. It is empty for all other observations.
+        name = observation.pod
+        pod = self._find(kinds.POD, service.metadata.namespace, name) if name else None
         if pod is not None:
             container = next((each for each in pod.spec.containers if each.ports), pod.spec.containers[0])
             ref = ObjectName.of(pod).ref
             text = f"It is ready, on {pod.spec.nodeName}."
-            self._steps.append(pb.Step(depth=depth, ref=ref, state=found.state, text=text))
+            self._steps.append(pb.Step(depth=depth, ref=ref, state=observation.state, text=text))
             text = "It runs, but does not accept the Service's connections."
             self._steps.append(
                 pb.Step(
                     depth=depth + 1,
                     ref=ref,
                     container=container.name,
-                    state=found.state,
+                    state=observation.state,
                     text=text,
-                    # The log to show with the step: "current" or "previous".
+                    # Show the log of the running container. It often tells which port it listens on instead.
                     log="current",
                 )
             )
@@ -283,7 +285,7 @@ class RouteChain(CauseChain):
                 if any((each.namespace, each.service) in keys for each in it.backends)
             ]
             if rules and entry.is_ours and shown < _SHOWN_MAX and await self._may_list_entry(entry.name):
-                behind = [found for _, _, found in await self._check_backends(entry, rules)]
+                behind = [observation for _, _, observation in await self._check_backends(entry, rules)]
                 if any(each.is_problem for each in (*entry.observations, *behind)):
                     shown += 1
                     await self._explain_entry(entry, rules, depth=1)

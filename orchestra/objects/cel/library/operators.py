@@ -7,8 +7,8 @@ and optionally a function that computes the cost. A and B are type variables.
 
 `run` is the state of one evaluation, which has two limits. "Cost" is counted as in Kubernetes, where scanning
 a string costs a tenth of its length (`scan_cost_of`). Some slow operations have almost no cost, so Orchestra
-also counts "work": one unit for visiting a value (`run.charge_work`), or for creating eight characters of a
-string (`run.charge_string`).
+also counts "work": about one unit for each list item or map entry that an operation handles
+(`run.charge_work`), and one for every eight characters of a string that it creates (`run.charge_string`).
 
 NONE is the empty optional, ABSENT is the result of looking up a missing key, and `kind_of` returns the name
 of a value's CEL type.
@@ -136,8 +136,8 @@ def _concatenate_strings(run: EvalRun, left: Any, right: Any) -> Any:
 
 def _concatenate_lists(run: EvalRun, left: Sequence[Any], right: Sequence[Any]) -> Sequence[Any]:
     run.charge_work(len(left) + len(right))
-    # A ListView wraps a list in an API object. `plus` concatenates too, unless the list's schema has the
-    # x-kubernetes-list-type `set` or `map`. Then an item of `right` replaces one with the same value or key.
+    # A ListView wraps a list in an API object. If that list has the x-kubernetes-list-type `set` or `map`,
+    # `plus` merges: an item of `right` replaces one with the same value or key. Otherwise it concatenates.
     return left.plus(run, right) if isinstance(left, ListView) else [*left, *right]
 
 
@@ -188,7 +188,7 @@ def insert(entries: dict[Any, Any], key: Any, value: Any) -> None:
 
 
 def _insert_new_entry(run: EvalRun, entries: dict[Any, Any], key: Any, value: Any) -> dict[Any, Any]:
-    """Runs one iteration of the macro `transformMap`. `entries` is its private result, changed in place."""
+    """Adds an entry to `entries`, in place. That is the map that the macro `transformMap` is building."""
     if _charged_lookup(run, entries, key) is not ABSENT:
         raise EvalError(f"insert failed: key {format_for_error(key)} already exists")
     insert(entries, key, value)
@@ -230,11 +230,11 @@ def _implemented_by_planner(*_: Any) -> Any:
 
 
 def _arithmetic() -> Iterator[Overload]:
-    exact = {"_+_": operator.add, "_-_": operator.sub, "_*_": operator.mul}
-    for name, operation in {**exact, "_/_": _quotient, "_%_": _remainder}.items():
+    python_operators = {"_+_": operator.add, "_-_": operator.sub, "_*_": operator.mul}
+    for name, operation in {**python_operators, "_/_": _quotient, "_%_": _remainder}.items():
         yield function(name, (INT, INT), INT, _binary_function(operation, checked_int))
         yield function(name, (UINT, UINT), UINT, _binary_function(operation, checked_uint))
-    for name, operation in exact.items():
+    for name, operation in python_operators.items():
         yield function(name, (DOUBLE, DOUBLE), DOUBLE, _binary_function(operation))
     yield function("_/_", (DOUBLE, DOUBLE), DOUBLE, _divide_doubles)
     yield function("-_", (INT,), INT, lambda _, number: checked_int(-number))

@@ -5,8 +5,8 @@ Getters such as `getHours` use UTC unless they are given a time zone. Each imple
 estimate of its time and memory. `run.charge_work` subtracts from that budget, and raises if it runs out.
 
 `function` declares `name(a, b)` or an operator ("_+_" is `a + b`), and `method` declares `a.name(b)`. Both
-take the name, the argument types, the result type and the implementation. A type's `value_kind` is the name
-that its values have at run time. `checked_int` raises EvalError for a number that does not fit in 64 bits.
+take the name, the argument types, the result type and the implementation. A type's `value_kind` is its CEL
+name, such as google.protobuf.Duration. `checked_int` raises EvalError unless a number fits in 64 bits.
 """
 
 import re
@@ -29,11 +29,14 @@ from orchestra.objects.times import parse_duration_ns
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _OFFSET: Final = re.compile(r"([+-]?)([01]?[0-9]|2[0-3]):([0-5]?[0-9])")
+# The range of a timestamp, in Unix time: from the start of the year 1 to the end of the year 9999.
+_SECONDS_MIN: Final = -62_135_596_800
+_SECONDS_MAX: Final = 253_402_300_799
 # The work charged for a named time zone, which is read from a file unless it is cached.
 _ZONE_WORK: Final = 200
 # The work charged for each call of a timestamp's getter.
 _GETTER_WORK: Final = 8
-# Parsing a string is charged one further unit of work for every this many characters.
+# Parsing a string is charged PARSING_WORK, plus one unit of work for every this many characters.
 _PARSED_CHARACTERS_PER_WORK: Final = 64
 
 _TIMESTAMP_GETTERS: Final[dict[str, Callable[[datetime], int]]] = {
@@ -62,7 +65,7 @@ def _checked_timestamp(ns: int, offset: int = 0) -> Timestamp:
 
     Raises: EvalError unless it is in the years 1 to 9999.
     """
-    if not -62_135_596_800 <= ns // NS_PER_SECOND <= 253_402_300_799:
+    if not _SECONDS_MIN <= ns // NS_PER_SECOND <= _SECONDS_MAX:
         raise EvalError("timestamp overflow")
     return Timestamp(ns, offset)
 

@@ -80,7 +80,7 @@ class AuditLog:
             return self.level != NONE
         if attributes.verb in READ_VERBS:
             return attributes.resource in _SENSITIVE_RESOURCES
-        # Node agents and other masters use the verb "connect" to talk to this master. That is not recorded.
+        # Node agents and other masters connect to this master with the verb "connect", which is not recorded.
         return attributes.verb != "connect" and not (
             attributes.group == ORCHESTRA_API_GROUP and attributes.resource in _ETCD_RESOURCES
         )
@@ -95,11 +95,12 @@ class AuditLog:
         code: str,
         extra_fields: Mapping[str, Any],
     ) -> None:
-        """Queues the event for one call, or counts it as lost if the queue is full.
+        """Queues the event for one call, or drops it if the queue is full.
 
-        `method` is the call's path, and `source` the caller's HOST:PORT. `effective_user` is the user that
-        `user` impersonates, or else `user` itself. `code` is the name of the gRPC status code, or "" for a
-        streaming call that has started and has no status yet. `extra_fields` are added to the event.
+        `method` is the call's path, and is logged as its `requestURI`. `source` is the caller's HOST:PORT.
+        `effective_user` is the user that `user` impersonates, or else `user` itself. `code` is the name of
+        the gRPC status code. It is "" for a streaming call such as a watch, which is recorded when it starts.
+        `extra_fields` are added to the event.
         """
         if self.level == NONE:
             return
@@ -127,7 +128,7 @@ class AuditLog:
         self.add_line(json.dumps(event, separators=(",", ":")).encode() + b"\n")
 
     def add_line(self, line: bytes) -> None:
-        """Queues an encoded event, or counts it as lost if the queue is full."""
+        """Queues an encoded event, or drops it if the queue is full."""
         if self._queued_bytes + len(line) > _QUEUED_BYTES_MAX:
             self._dropped_records += 1
             return

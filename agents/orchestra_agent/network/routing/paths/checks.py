@@ -16,6 +16,7 @@ node that switches to the tunnel asks the other node, through the tunnel, to do 
 
 In a `PeerPath`, `mtu` is the full MTU: that of the network device through which the path's packets leave.
 `can_route_directly` says whether a direct route is possible and allowed. If not, the path uses the tunnel.
+`prober.forget` makes the prober ignore later replies to the given probes.
 """
 
 import asyncio
@@ -45,10 +46,10 @@ _URGENT_PAUSE_SECONDS = 2.0
 _UNREADY_INTERVAL_SECONDS: Final = 10.0
 # The pause before the same path is diagnosed again, if its node is not ready and does not reply.
 _UNREADY_RETRY_SECONDS: Final = 3 * _UNREADY_INTERVAL_SECONDS
-# Once this many paths have needed the tunnel and no direct route works, untested paths use the tunnel too.
+# Once this many paths have needed the tunnel and no direct route works, undiagnosed paths use the tunnel too.
 _TUNNELS_TO_GENERALIZE: Final = 3
 # After this many silent samples in a row, a path's override is evidently no help. It is removed, so that the
-# default route is tried again.
+# path's original route and MTU are tried again.
 _SILENT_SAMPLES_TO_RESET: Final = 4
 # The request to use the tunnel gets no reply, so it is sent this many times.
 _TUNNEL_REQUEST_REPEATS: Final = 3
@@ -85,8 +86,8 @@ class _PathState:
 class PathChecks:
     """Finds a working route and MTU for each path, and the faults that cannot be worked around.
 
-    `is_ready` returns whether the control plane considers a node ready and able to reply to probes. Only then
-    is its silence a fault of the network. `on_change` is called when `overrides` or the result of `faults`,
+    `is_ready` returns whether a node is known to be Ready, so that it should reply to probes. Only then is
+    its silence a fault of the network. `on_change` is called when `overrides` or the result of `faults`,
     `send_only_nodes` or `unresponsive_nodes` may have changed.
     """
 
@@ -189,8 +190,8 @@ class PathChecks:
         states = [self._states[cidr] for cidr in dict.fromkeys(due) if cidr not in self._diagnoses]
         sent = [self._send_routine_probes(state) for state in states]
         await asyncio.sleep(_TICK_SECONDS)
-        # Later replies are ignored. If our event loop was blocked, a reply may still be unread in the socket.
-        # Its probe then counts as lost, which only causes a needless diagnosis.
+        # If our event loop was blocked, a reply may still be unread in the socket. Its probe then counts as
+        # lost, which only causes a needless diagnosis.
         self.prober.forget(itertools.chain(*sent))
         for state, (regular, full_size) in zip(states, sent, strict=True):
             if not regular.is_answered:
@@ -203,6 +204,7 @@ class PathChecks:
             state.needs_agent_ping = not regular.is_answered_by_kernel
             self._set_replying(state, is_replying=True)
             if full_size is not regular and full_size.is_answered:
+                # The full MTU works again, so it need no longer be lowered.
                 self._set_override(state.path, mtu=0)
 
     def _send_routine_probes(self, state: _PathState) -> tuple[SentProbe, SentProbe]:
@@ -333,7 +335,7 @@ class PathChecks:
     async def _lower_mtu(self, state: _PathState) -> bool:
         """Searches for the path's MTU, and sets it as an override.
 
-        Returns True if the path works for small packets, but not even for those of the minimum MTU.
+        Returns True if small packets pass, but not those of IP's minimum MTU (576 in IPv4, 1280 in IPv6).
         """
         # `find_mtu` returns the size of the largest packet that passes, or 0 if not even the minimum does.
         if mtu := await self.prober.find_mtu(state.path):
@@ -344,7 +346,7 @@ class PathChecks:
         return small_packets_pass
 
     def _choose_route(self, state: _PathState, sample: PathSample, health: PathHealth) -> None:
-        """Switches a path to the tunnel if only that works, and back to its default if it stays silent."""
+        """Switches a path to the tunnel if only that works, and removes its override if it stays silent."""
         if sample.needs_tunnel:
             self._use_tunnel(state.path)
             for _ in range(_TUNNEL_REQUEST_REPEATS):

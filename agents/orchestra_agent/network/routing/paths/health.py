@@ -3,8 +3,8 @@
 `prober.py` takes a sample by sending ICMP probes for about two seconds, and `checks.py` adds each sample to
 the path's `PathHealth`. "Routed" probes go to the other node's pod CIDR the same way as pods' packets: by a
 direct route or through a VXLAN tunnel, whichever this node's routing table says. A sample is "silent" if no
-routed probe got a reply. While they get none, the prober also sends probes explicitly through the tunnel, and
-to the other node's InternalIP (its "node address").
+routed probe got a reply. Until the first routed probe of a sample is answered, the prober also sends probes
+explicitly through the tunnel, and to the other node's InternalIP (its "node address").
 """
 
 from collections import deque
@@ -55,7 +55,7 @@ class PathSample:
 
     @property
     def needs_tunnel(self) -> bool:
-        """Whether the tunnel works in both directions while the routes do not."""
+        """Whether probes through the tunnel got replies, although no routed probe did."""
         return self.is_silent and self.tunnel_replies >= _PACKETS_MIN
 
     @property

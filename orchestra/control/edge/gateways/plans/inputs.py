@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 A = TypeVar("A", bound=Hashable)
 B = TypeVar("B", bound=Hashable)
 Json = dict[str, Any]
-# A ResourceRef is a fact too.
+# Since a ResourceRef is a tuple, it is also the fact that names its object.
 Fact = tuple[Hashable, ...]
 
 GATEWAY_CLASS = "GatewayClass"
@@ -34,7 +34,7 @@ GRPC_ROUTE = "GRPCRoute"
 REFERENCE_GRANT = "ReferenceGrant"
 TLS_POLICY = "BackendTLSPolicy"
 ROUTE_KINDS: Final = (HTTP_ROUTE, GRPC_ROUTE)
-# The fact that `PlanInputs.has_pool` records.
+# The fact on which a plan depends if it has called `PlanInputs.has_pool`.
 POOL_FACT: Final[Fact] = ("pool",)
 
 
@@ -175,7 +175,7 @@ class PlanInputs:
         return self._cluster.has_pool()
 
     def providers_of(self, fact: Fact) -> Collection[ResourceRef]:
-        """Returns the objects whose plans provide a fact."""
+        """Returns the objects that provide a fact, such as the ReferenceGrants that give a permission."""
         self.dependencies[fact] = None
         return self._provided.owners(fact)
 

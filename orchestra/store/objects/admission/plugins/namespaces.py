@@ -1,7 +1,7 @@
 """Admission plugins that depend on an object's namespace: Kubernetes' NamespaceLifecycle and PodSecurity.
 
-For each write that a plugin `wants`, the store calls its `mutate` before validation, and `admit` after it
-(see `../contract.py`). A `LookupPlugin` reads other objects through `self._lookups`.
+For each write that a plugin `wants`, the API server calls its `mutate` before validation, and `admit` after
+it (see `../contract.py`). Both may reject the write. A `LookupPlugin` reads objects through `self._lookups`.
 """
 
 from functools import partial
@@ -47,7 +47,7 @@ class NamespaceLifecycle(LookupPlugin):
 
 
 class PodSecurity(LookupPlugin[core.Pod]):
-    """Enforces the namespace's Pod Security level, and records the level in an annotation on the pod.
+    """Enforces the namespace's Pod Security level. Unless that is `privileged`, it annotates the pod with it.
 
     An update is checked only if it adds a container, changes an image, or changes Orchestra's annotations for
     access to the node: DEVICES_ANNOTATION (its devices) and NODE_FILES (its file system).
@@ -62,7 +62,7 @@ class PodSecurity(LookupPlugin[core.Pod]):
         if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
         is_mirror_pod = bool(mirrored_hash(pod))
-        # AUTHOR is a context variable with the writer's identity. Only Orchestra's own code can be exempt.
+        # AUTHOR has the current writer. `is_exempt` marks Orchestra's own writes that bypass webhooks.
         if is_mirror_pod and AUTHOR.get().is_exempt:
             # A static pod runs whether or not its mirror pod is admitted. A rejection would only hide it from
             # users.
