@@ -1,4 +1,4 @@
-"""Writes the command line's text and bytes to standard output, with clear errors if that fails.
+"""Writes the output of the `orchestra` command to stdout, with clear errors if that fails.
 
 A closed pipe raises BrokenPipeError, even on Windows. Other failures (a full disk, say) raise OrchestraError.
 """
@@ -36,7 +36,7 @@ def write_text(out: TextIO, text: str) -> None:
 
 
 class ByteWriter:
-    """Writes bytes to a text stream's binary buffer, or decodes them if it has none, as in tests."""
+    """Writes bytes to a text stream's binary buffer. A stream without one, as in tests, gets decoded text."""
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream

@@ -36,14 +36,14 @@ def without_large_crd_schemas(kind: Kind, encoded: bytes) -> bytes:
     if kind is not CUSTOM_RESOURCE_DEFINITION or len(encoded) <= _LARGE_BYTES:
         return encoded
     try:
-        return _schema_cutter()(encoded)
+        return _schema_remover()(encoded)
     except DecodeError:
         # The caller will report the corrupt bytes when it decodes the whole object.
         return encoded
 
 
 @cache
-def _schema_cutter() -> Callable[[bytes], bytes]:
+def _schema_remover() -> Callable[[bytes], bytes]:
     """Returns a function that keeps all fields of an encoded definition except `spec.versions[].schema`."""
     # A path is a tuple of field names. A kind's `message` is the protobuf class of its objects.
     paths: list[Path] = []
@@ -59,6 +59,7 @@ def _schema_cutter() -> Callable[[bytes], bytes]:
 
 
 def _metadata_only(obj: "custom.CustomObject") -> "custom.CustomObject":
+    # An empty object of the same kind.
     outline = kind_of(obj).new()
     outline.apiVersion = obj.apiVersion
     outline.metadata.CopyFrom(obj.metadata)

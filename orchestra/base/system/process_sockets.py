@@ -1,8 +1,8 @@
 """Finds the TCP connections of this process, whichever library holds them. Linux only.
 
 `orchestra.aio.rpc.grpcio` uses it to close unresponsive connections, whose sockets the grpcio library does
-not expose. Orchestra's API servers can also share a virtual IP address, which one of them holds at a time. A
-server that loses the address uses this module to close the connections that clients had opened to that IP.
+not expose. The API servers use it too, if they fail over with a virtual IP address: a server that loses the
+address closes the connections that clients had opened to that address.
 """
 
 import os
@@ -20,7 +20,7 @@ class SocketAddress(NamedTuple):
 
 
 class TcpConnection(NamedTuple):
-    """A connected socket. Its owner may close the descriptor, and reuse the number, at any time."""
+    """A connected socket. Other code may close the descriptor, and reuse its number, at any time."""
 
     descriptor: int
     own: SocketAddress

@@ -1,4 +1,4 @@
-"""The flags of `orchestra master` for scheduled backups of the cluster.
+"""The flags of `orchestra master` (a control plane server) for scheduled backups of the cluster.
 
 S3_FLAGS describe an S3-compatible object store. Other commands that handle backups use them too.
 `options` is the parsed command line. It has each flag's value in the attribute that `Flag.attribute` names.
@@ -24,7 +24,8 @@ S3_FLAGS = (
     Flag("s3-region", "The region of the bucket.", default="us-east-1"),
     Flag(
         "s3-credentials-file",
-        "A file with the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... (else these variables).",
+        "A file with the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... "
+        "(default: the environment).",
     ),
     Flag("s3-ca-file", "The certificate authorities of --s3-endpoint (PEM; default: the machine's)."),
 )
@@ -64,7 +65,7 @@ def backup_settings(options: Any) -> BackupSettings | None:
 
 
 def _reject_flags(options: Any, flags: tuple[Flag, ...], needed: str) -> None:
-    """Raises UsageError if one of the flags is set. `needed` names the missing flag that they depend on."""
+    """Raises UsageError if a flag differs from its default. `needed` names the flag that they all require."""
     for flag in flags:
         if getattr(options, flag.attribute) != flag.default_value:
             raise UsageError(f"--{flag.name} needs {needed}")

@@ -46,7 +46,7 @@ class DefinedKind(CustomKind):
                 subresources=["status"] if version.subresources.HasField("status") else [],
             )
         )
-        # The schema against which the command line validates this version's objects without a server.
+        # The JSONSchemaProps against which this version's objects are validated without a server.
         self.props = version.schema.openAPIV3Schema
 
 
@@ -71,6 +71,7 @@ async def load_with_custom_kinds(
                 # which is about to be applied.
                 kinds = [*served, *kinds] if loaded.by_name else [*kinds, *served]
             except NotSupported as error:
+                # The server does not support custom resources.
                 remedy = error.message
         if needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             aggregated = await aggregated_versions(session)
@@ -94,23 +95,23 @@ def resolve_custom_objects(
 ) -> None:
     """Replaces each dictionary in `loaded.objects` by a ParsedObject, or removes it and records an error.
 
-    `remedy` is the advice in the error for a kind that is not in `kinds`. `aggregated` has the API versions
-    of aggregated API servers. This command line does not support them, so the advice is to use kubectl.
+    `remedy` is the advice in the error for a kind that is not in `kinds`. `aggregated` has the apiVersions
+    that aggregated API servers serve. Orchestra's CLI cannot handle such objects, so it advises kubectl.
     """
     by_type = {(kind.api_version, kind.kind): kind for kind in reversed(kinds)}
     objects = []
     for obj in loaded.objects:
         if isinstance(obj, dict):
             # `loaded.manifests` maps the id() of each object to its source, which has the file and line.
-            found = loaded.manifests.pop(id(obj))
+            source = loaded.manifests.pop(id(obj))
             if (kind := by_type.get(_api_version_and_kind(obj))) is None:
                 version = obj["apiVersion"]
                 advice = use_kubectl_hint([version]) if version in aggregated else remedy
                 # KINDS has the built-in kinds.
-                loaded.problems.append(_unknown_type_error(found, [*KINDS, *kinds], advice))
+                loaded.problems.append(_unknown_type_error(source, [*KINDS, *kinds], advice))
                 continue
             obj = custom_object(kind, obj)
-            loaded.manifests[id(obj)] = found
+            loaded.manifests[id(obj)] = source
         objects.append(obj)
     loaded.objects[:] = objects
 
@@ -126,28 +127,28 @@ def _api_version_and_kind(manifest: dict[str, Any]) -> tuple[str, str]:
     return manifest["apiVersion"], manifest["kind"]
 
 
-def _unknown_type_error(found: ManifestObject, kinds: Sequence[Kind], remedy: str) -> str:
+def _unknown_type_error(source: ManifestObject, kinds: Sequence[Kind], remedy: str) -> str:
     """Returns the error for a manifest whose type is not served, with a suggestion if there is one.
 
-    `nearest` returns the most similar of some words, or None. `found.problem(field_path, message)` adds the
+    `nearest` returns the most similar of some words, or None. `source.problem(field_path, message)` adds the
     file name and the line number of that field to the message.
     """
-    api_version, name = _api_version_and_kind(found.data)
+    api_version, name = _api_version_and_kind(source.data)
     group = api_version.partition("/")[0]
     same_name_kinds = [kind for kind in kinds if kind.kind == name]
     groups = {kind.group.removesuffix(".k8s.io"): kind.group for kind in same_name_kinds if kind.group}
     # The suffix ".k8s.io" is ignored: it is so common that it would make all groups look similar.
     if (near_group := nearest(group.removesuffix(".k8s.io"), list(groups))) is not None:
         versions = {kind.api_version: None for kind in same_name_kinds if kind.group == groups[near_group]}
-        return str(found.problem(("apiVersion",), f"{name} is in {' or '.join(versions)}"))
+        return str(source.problem(("apiVersion",), f"{name} is in {' or '.join(versions)}"))
     same_group_kinds = [kind for kind in kinds if kind.group == group]
     by_word = {
         word: kind.kind for kind in same_group_kinds for word in (*kind.short_names, kind.plural, kind.kind)
     }
     if (near := nearest(name, list(by_word))) is not None:
-        return str(found.problem(("kind",), f'unknown kind "{name}", did you mean "{by_word[near]}"?'))
+        return str(source.problem(("kind",), f'unknown kind "{name}", did you mean "{by_word[near]}"?'))
     if any(kind.is_built_in for kind in same_group_kinds):
-        return str(found.problem(("kind",), f'unknown kind "{name}" (see orchestra api-resources)'))
+        return str(source.problem(("kind",), f'unknown kind "{name}" (see orchestra api-resources)'))
     if group == gateways.GROUP and not same_group_kinds:
         remedy = f"install the Gateway API first: {gateways.INSTALL_COMMAND}"
-    return str(found.problem(("kind",), f'unknown kind "{name}" in {api_version}: {remedy}'))
+    return str(source.problem(("kind",), f'unknown kind "{name}" in {api_version}: {remedy}'))

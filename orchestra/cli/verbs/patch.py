@@ -59,7 +59,7 @@ def patch_locally(obj: ApiObject, patch: Any, patch_type: str) -> ApiObject:
 
 async def _patch(session: Session) -> int:
     options = session.options
-    changes = ChangePrinter(session)
+    printer = ChangePrinter(session)
     if bool(options.patch) == bool(options.patch_file):
         raise UsageError("must specify --patch or --patch-file, and not both")
     text = (
@@ -72,7 +72,7 @@ async def _patch(session: Session) -> int:
         kind = kind_of(obj)
         if options.type == "strategic" and not kind.is_built_in:
             raise UsageError(f"{kind.resource} take no strategic merge patch: add --type=merge")
-        if changes.is_client_dry_run:
+        if printer.is_client_dry_run:
             result = patch_locally(obj, patch, options.type)
         else:
             result = await session.client.patch(
@@ -83,14 +83,14 @@ async def _patch(session: Session) -> int:
                 patch,
                 options.type,
                 subresource=options.subresource,
-                dry_run=changes.is_server_dry_run,
+                dry_run=printer.is_server_dry_run,
             )
-        # A dry run never changes the resourceVersion, so it does not show whether the patch had an effect.
-        is_dry_run = changes.is_client_dry_run or changes.is_server_dry_run
+        # A dry run keeps the resourceVersion even if the patch has an effect, so it never says "no change".
+        is_dry_run = printer.is_client_dry_run or printer.is_server_dry_run
         is_unchanged = not is_dry_run and result.metadata.resourceVersion == obj.metadata.resourceVersion
-        changes.report(result, action="patched (no change)" if is_unchanged else "patched")
+        printer.report(result, action="patched (no change)" if is_unchanged else "patched")
     # Prints the patched objects if -o asks for them.
-    changes.finish()
+    printer.finish()
     # The errors for objects that could not be fetched come last, after all others have been patched.
     found.raise_failures()
     return 0

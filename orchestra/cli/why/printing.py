@@ -21,8 +21,8 @@ passes this module a `SchedulingResult` (`result`), which contains a `Scheduling
 - A reason has a category (`kind`), the resource, taint or label that it is about (`key`), and the `pods` that
   cause it. For a resource, it has the amount that the pod requests (`asked`) and the amount that is `free`.
 - `answer.uses` helps to spot requests that are too high. If the pod is rejected for lack of cpu, then
-  `uses["cpu"].amount` is the most that one of the workload's running pods really uses, and `pods` is how many
-  were measured. `is_peak` means that it is the maximum since they started, and not just the current usage.
+  `uses["cpu"].amount` is the most that one of the workload's running pods really uses. Its `pods` counts the
+  measured pods, and `is_peak` means that the amount is the maximum since they started, not the current usage.
 - `answer.advice` has the alternative sets of changes that would help. The `outcome.placed` of each is the
   number of the object's pods that have a node after those changes. `answer.is_cut_short` means that the
   search for advice gave up before it had tried everything.
@@ -70,6 +70,7 @@ def answer_text(result: SchedulingResult, namespace: str, node_names: Collection
         ],
         _permission_lines(result),
         [_introduction(result)] if nodes else [],
+        # Without scores, the fitting nodes are listed as having no obstacle that the user may see.
         _score_table(fitting, limit) if not result.hidden else _rejection_table(fitting, limit),
         _rejection_table([node for node in nodes if node.reasons], limit),
         _other_nodes_table(result, node_names, limit),
@@ -205,14 +206,14 @@ def _permission_lines(result: SchedulingResult) -> list[str]:
     """Returns the lines for a user who may not list everything: the scheduler's own report, and a note."""
     if not result.hidden:
         return []
-    message = next(
-        filter(None, map(unscheduled_message, (result.answer.pod, *result.answer.subject.waiting))), ""
-    )
+    pods = (result.answer.pod, *result.answer.subject.waiting)
+    # The message of the first of these pods whose condition PodScheduled is False.
+    message = next(filter(None, map(unscheduled_message, pods)), "")
     hidden = " or ".join(result.hidden).replace("pods", "the pods of all namespaces")
     lines = []
     if message:
         lines.append(f"The scheduler reports: {message}")
-    # Orchestra's scheduler records an Event that names a pending pod's nearest node. This is its message.
+    # `result.event` is the message of the scheduler's Event that names the pod's nearest node, or "".
     if result.event:
         lines.append(result.event)
     lines.append(f"You may not list {hidden}. The whole answer and its advice need that.")
@@ -268,28 +269,28 @@ def _score_table(nodes: Sequence[NodeExplanation], limit: int) -> list[str]:
         return []
     plugins = dict.fromkeys(name for node in nodes for name in node.scores)
     deciding = [name for name in plugins if len({node.scores.get(name, 0) for node in nodes}) > 1]
-    groups, rest = _group_rows(nodes, limit)
+    groups, footer = _group_rows(nodes, limit)
     rows = [["FITS", "SCORE", *deciding]]
     rows += [
         [name, str(sum(n.scores.values())), *(str(n.scores.get(each, 0)) for each in deciding)]
         for name, n in groups
     ]
     if len(nodes) > 1 and sum(nodes[0].scores.values()) == sum(nodes[1].scores.values()):
-        rest.append("The scheduler takes any of the nodes with the highest score.")
-    return [align("\n".join(map("\t".join, rows)), padding=3), *rest]
+        footer.append("The scheduler takes any of the nodes with the highest score.")
+    return [align("\n".join(map("\t".join, rows)), padding=3), *footer]
 
 
 def _rejection_table(nodes: Sequence[NodeExplanation], limit: int) -> list[str]:
     """Returns the table of nodes with the reasons for which each rejects the pod."""
     if not nodes:
         return []
-    groups, rest = _group_rows(nodes, limit)
+    groups, footer = _group_rows(nodes, limit)
     rows = ["NODE\tIN THE WAY"]
     for name, node in groups:
         texts = [reason.text for reason in node.reasons] or ["nothing that you may see"]
         rows.append(f"{name}\t{texts[0]}")
         rows += [f"\t{text}" for text in texts[1:]]
-    return [align("\n".join(rows), padding=3), *rest]
+    return [align("\n".join(rows), padding=3), *footer]
 
 
 def _other_nodes_table(result: SchedulingResult, node_names: Collection[str], limit: int) -> list[str]:

@@ -1,8 +1,9 @@
 """Keeps track of the host's ports that this node's pods use. `pods/sandboxes/ports.py` calls it.
 
 There are two kinds. A hostPort is a fixed port from a pod's manifest. A *reservation* exists only in
-Orchestra: if a pod shares the node's network, the node agent chooses a free port from `--port-range` for each
-containerPort without a hostPort. The container learns its port from the environment variable PORT.
+Orchestra, which can also run on nodes where pods get no IP addresses of their own. There the node agent
+(Orchestra's kubelet) chooses a free port of the node from `--port-range` for each containerPort without a
+hostPort. The container learns its port from the environment variable PORT.
 
 Several agents may share a machine, as in the local cluster of `orchestra up`. So a reservation is an abstract
 Unix socket with the port in its name: only one process can bind it, and it is freed when that process exits.
@@ -77,14 +78,14 @@ class PortReservations:
         self._terminating: set[HostPortKey] = set()
         # Completes when the next hostPort is removed. None until a caller waits for that.
         self._next_removal: asyncio.Future[None] | None = None
-        # Called with all hostPorts whenever they have changed. The agent itself listens on health check ports
-        # such as kube-proxy's 10256, and uses this callback to close one that a pod needs as its hostPort.
+        # Called with all hostPorts whenever they have changed. If the agent itself serves health checks on a
+        # port that a pod needs as its hostPort, the callback closes the agent's listener.
         self.on_host_ports_changed: Callable[[Iterable[HostPortKey]], None] = lambda host_ports: None
 
     def add_host_port(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:
         """Records that a pod uses a hostPort. The address "" stands for all addresses.
 
-        `running` is for a pod that was started before the agent restarted. Conflicts are then ignored.
+        `running` means that the pod already ran before the agent restarted. Conflicts are then ignored.
 
         Raises: HostPortTaken, or HostPortTerminating if all conflicting pods are terminating.
         """

@@ -8,7 +8,8 @@ so that it uses the tunnel or a smaller MTU.
 
 The layout is the node's address ranges and device names. A rootless node agent runs as an ordinary user, and
 has its pod network in a separate network namespace, which slirp4netns connects to the machine's network.
-`netns.in_pod_network` and `netns.pod_network_socket` enter that namespace if there is one.
+`netns.pod_network` describes that setup. `netns.in_pod_network` and `netns.pod_network_socket` enter the
+separate namespace if there is one.
 """
 
 import asyncio
@@ -87,7 +88,7 @@ class NodeRoutes:
         self._sync_needed = asyncio.Event()
         self._check_results_changed = asyncio.Event()
         # The ifindex of this node's tunnel device and of each of its pod devices.
-        self._own_links: set[int] = set()
+        self._own_ifindexes: set[int] = set()
 
     @property
     def faults(self) -> list[PathFault]:
@@ -117,6 +118,7 @@ class NodeRoutes:
             self._update_checks(None)
             return
         overrides = dict(self._checks.overrides) if self._checks is not None else None
+        # The lock keeps pods' devices from being created or changed during the sync.
         async with self._pods.device_lock:
             nodes = self._nodes_to_route()
             # A pod's number is the offset of its IP address in the node's pod CIDR. It names the pod's veth.
@@ -157,6 +159,7 @@ class NodeRoutes:
         """Does the blocking part of `sync`. Returns the new state, and the names of all devices."""
         names = layout.names
         with Rtnetlink() as kernel:
+            # `snapshot.links` has the network devices after the repair, by name.
             snapshot = device_repair.repair(kernel, layout, pod_numbers)
             state = self._peers.sync(
                 kernel, snapshot, layout, nodes, overrides, serves_host=self._serves_host
@@ -167,7 +170,9 @@ class NodeRoutes:
             devices.set_checksum_offload(names.tunnel_device, not has_rootless_peer)
             self._is_offload_disabled = has_rootless_peer
         prefixes = (names.pod_device_prefix, names.tunnel_device)
-        self._own_links = {link.ifindex for name, link in snapshot.links.items() if name.startswith(prefixes)}
+        self._own_ifindexes = {
+            link.ifindex for name, link in snapshot.links.items() if name.startswith(prefixes)
+        }
         return state, set(snapshot.links)
 
     def _update_checks(self, probe_layout: NetworkLayout | None) -> None:
@@ -188,6 +193,7 @@ class NodeRoutes:
             self._probe_layout_changed.set()
 
     def _is_ready(self, node: str) -> bool:
+        """Whether a node is known to be Ready, so that unanswered probes count as a fault of the network."""
         return node in self._topology.ready_nodes and self._is_connected()
 
     # -- background tasks, which run until they are cancelled --------------------------------------
@@ -223,14 +229,16 @@ class NodeRoutes:
         # address. That address is renewed twice a second, which causes notifications but changes no route.
         if rtnetlink.is_about_virtual_ip(message):
             return
-        # Changes of neighbours matter only on this node's own devices. All other changes always matter.
-        link = rtnetlink.link_of_neighbour(message)
-        if link is None or link in self._own_links:
+        # Changes of the neighbour table (ARP, NDP) matter only on this node's own devices. For all other
+        # changes `ifindex` is None, and they always matter.
+        ifindex = rtnetlink.link_of_neighbour(message)
+        if ifindex is None or ifindex in self._own_ifindexes:
             self._sync_needed.set()
 
     async def serve_host(self) -> None:
-        """Competes with the other nodes of this machine to serve the machine's connections to cluster IPs."""
-        with await acquire_host_route_lock(self._topology.cluster.pod_cidrs[0]):
+        """Waits for a lock that one node of this machine holds at a time, and then sets `_serves_host`."""
+        # Each cluster on the machine has its own lock, which is named after the cluster's pod CIDR.
+        with await acquire_host_route_lock(cluster=self._topology.cluster.pod_cidrs[0]):
             self._serves_host = True
             self._sync_needed.set()
             # Hold the lock until this task is cancelled.

@@ -3,6 +3,9 @@
 The node agent's `pod_volumes.py` calls it, and writes the result with `atomic_writer.py`. "The master" is the
 control plane, which sends the node the ConfigMaps and Secrets that its pods refer to.
 
+A file's owner comes from the Kubernetes fields `user` (of an item or a projection) and `defaultUser` (of the
+volume), which are uids. A parameter `default` is an empty file with the volume's default mode and owner.
+
 Source: Kubernetes, "Projected Volumes", "Downward API".
 """
 
@@ -112,7 +115,7 @@ def _default_file(
     | core.DownwardAPIVolumeSource
     | core.ProjectedVolumeSource,
 ) -> VolumeFile:
-    """Returns an empty file with the volume's default mode and its default owner (the uid `defaultUser`)."""
+    """Returns an empty file with the volume's default mode and owner."""
     mode = source.defaultMode if source.HasField("defaultMode") else _MODE_DEFAULT
     return VolumeFile(b"", mode, source.defaultUser if source.HasField("defaultUser") else -1)
 
@@ -146,8 +149,8 @@ def _projected(part: core.VolumeProjection, default: VolumeFile, inputs: Content
 def _bundle(
     projection: core.ClusterTrustBundleProjection, default: VolumeFile, inputs: ContentInputs
 ) -> VolumeFile:
-    # The master sends the node the selected ClusterTrustBundles in the form of a ConfigMap, which is not in
-    # the API. It has their PEM under the key CERTIFICATES, an error message under the key PROBLEM, or no key
+    # The master sends the node the selected ClusterTrustBundles as a synthetic ConfigMap, which is never
+    # stored. It has their PEM under the key CERTIFICATES, an error message under the key PROBLEM, or no key
     # if no bundle matches.
     name = trust_bundles.bundle_config_map_name(projection)
     found = inputs.configs(CONFIG_MAP, name)
@@ -243,7 +246,7 @@ def _downward_api_files(
 
 
 def _downward_value(item: core.DownwardAPIVolumeFile, inputs: ContentInputs) -> str:
-    """Resolves an item with the functions for environment variables. Raises: EnvironmentFailure."""
+    """Returns the text of one file of a downwardAPI volume. Raises: EnvironmentFailure."""
     pod = inputs.pod
     if item.HasField("resourceFieldRef"):
         if not item.resourceFieldRef.containerName:

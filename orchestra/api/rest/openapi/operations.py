@@ -7,10 +7,10 @@
 A `RestRoute` is a resource or a subresource, with a `name` such as `pods` or `pods/log`. Its other fields:
 
 - `handlers` maps each verb to its handler. A handler under the key ANY_VERB handles all verbs.
-- `message` is None if the request and response bodies are not API objects, as for `pods/log`.
+- `message` returns the protobuf class of the bodies. It is None if there is no such class, as for `exec`.
 - `type` has the apiVersion, kind and protobuf class of the bodies, if they are API objects.
 - `kind_api_version` is set if that apiVersion differs from the path's, as for a Scale.
-- `resource` is needed to find a kind's schema. It is None if nothing is stored, as for a TokenReview.
+- `resource` describes the stored kind behind the route. It is None if there is none, as for a TokenReview.
 - `is_custom` is true if a CustomResourceDefinition defines the resource.
 - `is_stream` is true if the requests are long-running.
 - `allows_path_suffix` is true if the path may go on after the subresource, as in `pods/NAME/proxy/a.html`.
@@ -110,6 +110,7 @@ _VERBS: Final = {
         "delete", "deletecollection", "delete", "Deletes {}.", (*_DELETE_PARAMETERS, *_SELECTOR_PARAMETERS)
     ),
 }
+# The verbs that are listed for a route that handles ANY_VERB, such as `pods/proxy`.
 _PROXY_VERBS: Final = ("get", "create", "update", "patch", "delete")
 
 
@@ -137,11 +138,11 @@ def generate_paths(routes: Sequence[RestRoute], definitions: Definitions) -> Ite
                     _VERBS[verb].method: _operation(route, verb, path_subject, definitions)
                     for verb in path_verbs
                 }
-                shared = [
+                common_parameters = [
                     _parameter(each, is_in_path=each in in_path, major=definitions.major)
                     for each in (*in_path, "pretty")
                 ]
-                yield f"/{root_of(route.api_version)}{path}", {**item, "parameters": shared}
+                yield f"/{root_of(route.api_version)}{path}", {**item, "parameters": common_parameters}
 
 
 def _url_paths(

@@ -1,13 +1,15 @@
 """Sends the HTTP routes of Ingresses and Gateways to the agents, and keeps their proxies' status reports.
 
-It runs on the leader: the control plane server that runs the controllers. The node agents configure their
-nodes' reverse proxies with the routes, and send each proxy's status as a ProxyReport. A *session* is one
-agent's connection, and begins with a *snapshot*: the complete state that the agent needs.
+It runs on the leader: the control plane server that runs the controllers. The agent (Orchestra's kubelet) on
+each node configures the node's reverse proxy with the routes, and sends the proxy's status as a ProxyReport.
+A *session* is one agent's connection, and begins with a *snapshot*: the complete state that the agent needs.
 
-The package `orchestra.control.edge` computes the *model*, which is the routing configuration of the whole
-cluster. It is sent in *pieces*, so that a change does not resend all of it. That package also sets the
-callbacks of `RouteFeed`. It is imported only if the cluster has routes, so this module must not import it,
-and handles pieces and reports only as encoded bytes.
+The *model* is the routing configuration of the whole cluster. It is sent in *pieces*, so that a change does
+not resend all of it. Each session has an *outbox*, a queue of encoded updates for its agent. Each update is
+queued under a key that identifies its piece, and replaces any unsent update with the same key.
+
+The package `orchestra.control.edge` computes the model, and sets the callbacks of `RouteFeed`. It is imported
+only if the cluster has routes, so this module must not import it, and treats pieces and reports as bytes.
 """
 
 import asyncio
@@ -19,16 +21,16 @@ from orchestra.control.agents.sessions import SessionTable
 from orchestra.pb import agent_v1_pb2 as agent
 
 
-def _pending(*, removed: bool) -> bytes:
-    """Encodes an update for an agent, which the protocol calls an `Order`: see _PENDING and _COMPLETE."""
+def _pending_marker(*, removed: bool) -> bytes:
+    """Encodes the update (an `Order`, in the protocol) that adds or removes the marker `routes_pending`."""
     order = agent.Order(object=agent.OrderedObject(routes_pending=True), removed=removed)
     return agent.Orders(orders=[order]).SerializeToString()
 
 
-# Encoded updates, by their keys in an agent's outbox (its send queue). _PENDING makes the agent keep its
-# current routes for now. _COMPLETE follows the last piece, and tells the agent that it has them all.
-_PENDING: Final[Mapping[Hashable, bytes]] = {"routes pending": _pending(removed=False)}
-_COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending(removed=True)}
+# While an agent has the marker, it keeps its current routes. The marker's removal follows the last piece, and
+# tells the agent that it has them all. The keys only have to differ from those of other updates.
+_PENDING: Final[Mapping[Hashable, bytes]] = {"routes pending": _pending_marker(removed=False)}
+_COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending_marker(removed=True)}
 
 
 class RouteFeed:

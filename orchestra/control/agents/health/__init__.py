@@ -2,8 +2,8 @@
 
 An *agent* is a node's daemon, like the kubelet, and a *master* is a control plane server. Unlike in
 Kubernetes, a node's *lease* is not a Lease object, but a deadline that the masters extend at each heartbeat.
-If it passes, the agent kills the pods of StatefulSets and others that must not run at the same time as their
-replacements. The replacements can then safely start on other nodes.
+If the deadline passes, the agent kills each pod that must not run at the same time as its replacement, such
+as a StatefulSet's pod. The replacements can then safely start on other nodes.
 
 `leases` renews the leases. `lease_extension` makes them last longer in a large cluster, where agents need
 more time to reconnect after a master fails. `crash_detection` distinguishes a crashed agent, whose pods still

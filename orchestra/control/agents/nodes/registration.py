@@ -43,10 +43,12 @@ AGENT_CONDITIONS: Final = (
     POD_NETWORK, POLICIES_ENFORCED, *REBOOT_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
-# How long admission webhooks may take for one write of a registration. It is short, because a webhook's pod
-# may run on this very node, and be unreachable until the agent has registered.
+# How long admission webhooks may take each time that `write_node` writes the Node. It is short, because a
+# webhook's pod may run on this very node, and be unreachable until the agent has registered.
 WEBHOOK_BUDGET_SECONDS: Final = 1.0
+# How long a refused agent waits before it registers again.
 REFUSED_RETRY_MS: Final = 1000
+# The same if another machine has the node's name. An administrator has to rename one, which takes a while.
 DISPLACED_RETRY_MS: Final = 10_000
 
 
@@ -74,8 +76,8 @@ def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> 
 def drop_restricted_labels(register: agent.Register) -> dict[str, str]:
     """Removes the labels that a node may not give itself from a registration, and returns them.
 
-    These "restricted" labels are orchestra.dev/proxy and all that Kubernetes forbids a kubelet to set, which
-    are more than `refusal_reason` checks.
+    These are orchestra.dev/proxy and all labels that Kubernetes forbids a kubelet to set. `refusal_reason`
+    refuses an agent for only some of them.
     """
     dropped = {key: value for key, value in register.labels.items() if is_restricted_node_label(key)}
     for key in dropped:
@@ -86,7 +88,7 @@ def drop_restricted_labels(register: agent.Register) -> dict[str, str]:
 async def report_ignored_labels(
     objects: ObjectStore, recorder: Recorder, name: str, ignored: Mapping[str, str]
 ) -> None:
-    """Records an Event about the agent's restricted labels, except those that the Node has already."""
+    """Records an Event about the labels from `drop_restricted_labels`, except those that the Node has."""
     node = await objects.get(NODE, "", name)
     labels = node.metadata.labels
     missing = " ".join(f"{key}={value}" for key, value in sorted(ignored.items()) if labels.get(key) != value)
@@ -218,8 +220,8 @@ def update_report(node: core.Node, report: agent.NodeReport) -> bool:
 def data_directory_id(register: agent.Register) -> str:
     """Returns the id of the agent's data directory, joined with its machine's boot ID, or "" if one is unset.
 
-    Only one process can use a data directory at a time. So if a connected agent has the same result, the new
-    agent is its restarted successor, and may replace its session.
+    Only one process can use a data directory at a time. So if a registering agent has the same id as a
+    connected one, that agent has restarted, and its new session may replace the old one.
     """
     # `register.home` is the id of the data directory.
     boot = register.node_info.bootID
@@ -232,12 +234,11 @@ def refused_message(
     """Logs a refusal, and returns the message that refuses the agent, with the time to wait before a retry.
 
     Both flags are for a node name that another connected agent already uses. With `taken`, that agent may
-    have died unnoticed, and the refused agent only starts no new pods. With `displaced` too, the other agent
-    is certainly alive, and the refused agent stops its pods.
+    have died unnoticed, so the refused agent keeps its pods, but starts no new ones. With `displaced` too,
+    the other agent is certainly alive, and the refused agent stops its pods.
     """
     log.info("agent refused", node=register.name, why=why)
     refused = agent.Refused(reason=why, taken=taken, displaced=displaced)
-    # If two machines have one name, an administrator has to rename one, so a quick retry is pointless.
     refused.retry_after_ms = DISPLACED_RETRY_MS if displaced else REFUSED_RETRY_MS
     return agent.MasterMessage(refused=refused)
 

@@ -21,7 +21,7 @@ from orchestra.store.informer import latest
 
 
 class AttributesClassesReconciler:
-    """Finishes the deletion of unused VolumeAttributesClasses. The keys are the names of the classes."""
+    """Finishes the deletion of unused VolumeAttributesClasses. A key in the work queue is a class's name."""
 
     def __init__(self, context: ControllerContext) -> None:
         # `context.objects` is the store of API objects. `rng` is a random generator, for the retries' jitter.
@@ -29,12 +29,14 @@ class AttributesClassesReconciler:
         # Writes to the store, and lets the next reconcile wait until the informer's cache shows that write.
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._classes = context.informers.of(VOLUME_ATTRIBUTES_CLASS)
-        # The informers of the two kinds that can refer to a class.
-        self._users = (context.informers.of(PERSISTENT_VOLUME_CLAIM), context.informers.of(PERSISTENT_VOLUME))
-        self.informers = (self._classes, *self._users)
+        self._claim_and_volume_informers = (
+            context.informers.of(PERSISTENT_VOLUME_CLAIM),
+            context.informers.of(PERSISTENT_VOLUME),
+        )
+        self.informers = (self._classes, *self._claim_and_volume_informers)
         self._classes.subscribe(self._class_changed)
-        for users in self._users:
-            users.subscribe(self._user_changed)
+        for informer in self._claim_and_volume_informers:
+            informer.subscribe(self._claim_or_volume_changed)
 
     def all_keys(self) -> list[str]:
         """Returns the names of all classes."""
@@ -44,7 +46,7 @@ class AttributesClassesReconciler:
         # `latest` returns `new`, or `old` after a deletion.
         self.queue.add(latest(old, new).metadata.name)
 
-    def _user_changed(
+    def _claim_or_volume_changed(
         self,
         old: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
         new: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
@@ -58,10 +60,11 @@ class AttributesClassesReconciler:
         attributes_class = self._classes.get(namespace="", name=key)
         if attributes_class is None or not attributes_class.metadata.HasField("deletionTimestamp"):
             return DONE
-        for users in self._users:
-            # The cache must show every claim and volume that was written before the class was deleted.
-            await users.wait_revision(int(attributes_class.metadata.resourceVersion))
-            if any(each.spec.volumeAttributesClassName == key for each in users.list()):
+        for informer in self._claim_and_volume_informers:
+            # The cache must show every claim and volume that was written before the class was deleted. The
+            # resourceVersions of all kinds come from one counter, so the class's can be used here.
+            await informer.wait_revision(int(attributes_class.metadata.resourceVersion))
+            if any(each.spec.volumeAttributesClassName == key for each in informer.list()):
                 return DONE
         if ATTRIBUTES_PROTECTION in attributes_class.metadata.finalizers:
             # `unless_gone` ignores NotFound and a failed precondition.

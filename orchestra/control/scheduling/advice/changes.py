@@ -8,7 +8,7 @@ The "subject" is the pod or workload that the user asks about. `subject.source` 
 `subject.placed` are its pods that have a node, and `subject.outdated` are its pods of an old revision.
 
 The "model" is a simulated copy of the cluster, and `model.view.nodes` has the scheduler's state of each node.
-A "shape" has the fields of a pod that affect scheduling. `Usages` are the metrics of running pods, by uid.
+A "shape" has the fields of a pod that affect scheduling. `Usages` maps a pod's uid to its cpu and memory use.
 """
 
 import shlex
@@ -38,8 +38,8 @@ from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core
 
-# Labels and taints with these prefixes describe a machine, so the advice does not set or tolerate them.
-# `_is_system_key` makes two exceptions.
+# Kubernetes or Orchestra manages the labels and taints with these prefixes, so the advice does not set or
+# tolerate them. `_is_system_key` makes two exceptions.
 _SYSTEM_PREFIXES: Final = ("kubernetes.io/", "k8s.io/", "orchestra.dev/")
 # The advice never drops a pod's requirement on these node labels, since its image may not run on other nodes.
 _PLATFORM: Final = ("kubernetes.io/arch", "kubernetes.io/os")
@@ -91,7 +91,7 @@ def commands_of(
     lines = [change.command for change in changes if change.command]
     manual_note = ""
     edits = [change.edit for change in changes if change.edit]
-    # The subject may come from a manifest file, and not from the cluster.
+    # `subject.file` is the manifest file from which the subject was read, or "" if it is from the cluster.
     if subject.file:
         if edits or any(change.edit_subject for change in changes):
             manual_note = f"in {subject.file}"
@@ -113,7 +113,7 @@ def commands_of(
 
 
 def changes_for_blocker(reason: RejectionReason) -> Iterator[ProposedChange]:
-    """Yields the changes for a reason that keeps a pod off all nodes."""
+    """Yields the changes for a reason that no choice of node can avoid, such as a scheduling gate."""
     if reason.kind == "gates":
         text = "remove the scheduling gates, if what they wait for is done"
         yield ProposedChange(text, ChangeImpact.SETTING, edit=lambda spec: spec.ClearField("schedulingGates"))
@@ -257,18 +257,19 @@ class ChangeProposer:
         resource = reason.key
         # The new request is a multiple of this step. Amounts are integers, such as millicores or bytes.
         step = REQUEST_STEPS.get(reason.key, 1)
-        # What the pod requests, less what is free on the node.
-        missing = reason.asked - reason.free
+        # What the unschedulable pod requests, less what is free on the node.
+        shortfall = reason.asked - reason.free
         # (margin above the usage, uid, index of the container with the largest request, new request, usage)
         options = []
         for pod in self._model.pods_on(node):
+            # `use.amount` is the pod's measured usage: the current one, or for memory the peak if known.
             use = measured_usage(resource, [pod], self._usages)
+            is_mirror_pod = bool(mirrored_hash(pod))
             # A resize must keep the QoS class, so it cannot lower only the request of a Guaranteed pod.
-            # Mirror pods are skipped too: `mirrored_hash` is their static pod's hash, and "" for other pods.
-            if use is None or pod.status.qosClass == "Guaranteed" or mirrored_hash(pod):
+            if use is None or pod.status.qosClass == "Guaranteed" or is_mirror_pod:
                 continue
             requests = [amounts_of(each.resources.requests).get(resource, 0) for each in pod.spec.containers]
-            lowered = (max(requests) - missing) // step * step
+            lowered = (max(requests) - shortfall) // step * step
             if pod.metadata.uid not in self._subject_uids and lowered >= max(step, _HEADROOM * use.amount):
                 options.append(
                     (lowered - use.amount, pod.metadata.uid, requests.index(max(requests)), lowered, use)

@@ -26,7 +26,7 @@ _KEPT_FIELDS: Final = {
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
 # For each of these message types, the fields that an excerpt drops. A message whose type is in neither table
-# is kept whole. Pod drops no field, and is listed only to show that its parts are reduced.
+# is kept whole, with all messages in it. Pod, the root, is always reduced, so its entry has no effect.
 _DROPPED_FIELDS: Final = {
     "Pod": (),
     "PodSpec": ("nodeName", "hostname"),
@@ -65,12 +65,12 @@ def _excerpt_type() -> Any:
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("Pod"))
 
 
-_EXCERPT: Final = _excerpt_type()
+_EXCERPT_CLASS: Final = _excerpt_type()
 
 
 def excerpt_of(pod: core.Pod) -> bytes:
     """Returns a serialized Pod that has every field that the pod's PodShape depends on."""
-    excerpt = _EXCERPT.FromString(pod.SerializeToString())
+    excerpt = _EXCERPT_CLASS.FromString(pod.SerializeToString())
     excerpt.DiscardUnknownFields()
     encoded: bytes = excerpt.SerializeToString()
     return encoded

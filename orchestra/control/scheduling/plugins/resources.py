@@ -45,9 +45,10 @@ class ShareTaken:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Returns negative scores: a pod that takes 10 % of a node's cpu and 30 % of its memory gets -20."""
-        # The nodes, grouped by their result of `_rounded_size`. `key` only names the cache for this grouping.
+        # Maps each result of `_rounded_size` to the set of nodes that have it. It is cached under `key`.
         sizes = candidates.view.node_index.partition(key="size", class_of=_rounded_size)
         if len(sizes) <= 1:
+            # All nodes would get the same score.
             return {}
         # The pod's requests. For scoring, a missing request counts as 100m of cpu or 200Mi of memory.
         cpu = candidates.shape.scored_cpu_millis

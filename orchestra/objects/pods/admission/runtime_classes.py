@@ -14,8 +14,8 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
-# Handlers that need no warning: Orchestra's runtime ("orchestra"), its two isolation modes ("host" and
-# "namespaces"), and ordinary OCI runtimes, to which it is equivalent.
+# Handlers that need no warning: Orchestra's runtime ("orchestra"), its two modes ("host" runs plain
+# processes, "namespaces" isolates them in Linux namespaces), and ordinary OCI runtimes, which it can replace.
 _SUPPORTED_HANDLERS = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
 # Substrings that identify sandboxed runtimes, which give a pod its own kernel or virtual machine.
 _SANDBOX_MARKERS = ("firecracker", "gvisor", "kata", "krun", "runsc")
@@ -42,7 +42,9 @@ def needs_admission(pod: core.Pod) -> bool:
 
 
 def admit(pod: core.Pod, runtime_class: node.RuntimeClass | None) -> None:
-    """Applies a RuntimeClass to a new pod, in place. `runtime_class` is None if it is not named or not found.
+    """Applies a RuntimeClass to a new pod, in place.
+
+    `runtime_class` is None if the pod has no runtimeClassName, or if that class does not exist.
 
     Raises: Forbidden if the named class does not exist, contradicts the pod, or is for a sandboxed runtime.
     """

@@ -1,12 +1,11 @@
 """Authorizes writes to CertificateSigningRequests, and signs certificates and tokens for the controllers.
 
-The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. The leader (the master
-that runs the controllers) gives a `MasterAuthority` to the controllers in `control/controllers/auth`, which
-sign through it.
+The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. `CALLER` holds the
+client of the current API request, with its user and the checks of its permissions.
 
-`CALLER` holds the client of the current API request, with its user and the checks of its permissions. The
-masters (the control plane servers) sign only for the signerName CLIENT_SIGNER, which is
-kubernetes.io/kube-apiserver-client.
+The masters are the control plane servers. The leading master runs the controllers, and gives those in
+`control/controllers/auth` a `MasterAuthority` to sign with. The masters sign only for the signerName
+CLIENT_SIGNER, which is kubernetes.io/kube-apiserver-client.
 """
 
 from collections.abc import Callable
@@ -30,6 +29,7 @@ from orchestra.security.auth.model import SUPERUSERS, Attributes, User
 from orchestra.security.pki.certificates import issue_requested, lookup_key
 from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Claims, sign
 
+# The default and the maximum lifetime of a certificate.
 _SECONDS_MAX: Final = 365 * 86400
 # As in Kubernetes, a certificate is valid from this long before it was issued, for clocks that are behind.
 _BACKDATE_SECONDS: Final = 300
@@ -85,7 +85,7 @@ async def require_for_signer(verb: str, signer: str) -> None:
 
 
 class MasterAuthority:
-    """The cluster's certificate authority and token signer. It implements the controllers' `Authority`.
+    """The cluster's certificate authority and token signer. It implements the Protocol `Authority`.
 
     Unlike Kubernetes, Orchestra stores a record, a `Credential`, for each client certificate that it accepts.
     `cache` holds these records, and the cluster's keys. A cluster has several CAs after a CA rotation, and
@@ -99,7 +99,7 @@ class MasterAuthority:
         cache.keys.subscribe(self._notify_listeners)
 
     def notify(self, method: Callable[[], None]) -> None:
-        """Adds a method to call when the keys change.
+        """Subscribes a bound method to changes of the cluster's keys.
 
         The reference is weak, so that the controllers and their caches are freed when this master stops
         leading.
@@ -138,7 +138,8 @@ class MasterAuthority:
     def certificates(self) -> bytes:
         """Returns the CA certificates that clients trust, as PEM, or b"" if the cluster has no keys."""
         keys = self._cache.keys
-        # `keyring_version` is 0 until the first keys have been created.
+        # `keyring_version` is 0 until the first keys have been created. Without arguments, `certificate`
+        # issues nothing, and its result has only the CA certificates.
         return keys.certificate().authorities if keys.trust.keyring_version else b""
 
     def front_proxy_certificates(self) -> bytes:
@@ -172,7 +173,8 @@ class MasterAuthority:
         # `signer` is the CA's private key. `chain` has cross-certificates, in which an earlier CA signs its
         # successor, so that a client that trusts only the earlier CA can verify the new certificate.
         signer, chain = cache.keys.signer()
-        # `ends` comes from a later reading of the clock than `begins`. `min` keeps the validity from growing.
+        # The clock may have advanced since `begins` was computed. `min` keeps that from adding to the
+        # certificate's lifetime.
         validity = begins, min(ends, begins + _BACKDATE_SECONDS + seconds)
         enciphers = "key encipherment" in request.spec.usages
         return issue_requested(name, parsed.groups, parsed.key, signer, validity, enciphers) + chain

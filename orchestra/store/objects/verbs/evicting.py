@@ -1,12 +1,12 @@
 """Eviction: builds the `DeleteWrite` that deletes a pod if its PodDisruptionBudgets allow that.
 
-`ObjectStore.evict` (in `pods.py`) calls it. The healthy pods are counted in the store, because a budget's
+`ObjectStore.evict` (in `pods.py`) calls it. This module counts the healthy pods itself, because a budget's
 status may lag. The transaction that deletes the pod also writes each budget's status, and fails if a budget
 has changed since it was read. So if two evictions have counted the same pods, only one succeeds.
 
-A `ReservationSet` is what gets added to the pod's transaction. Here its `acquired` are the writes of the
-budgets, and its `preconditions` check that objects are unchanged. To "charge" an eviction to a budget is to
-check that the budget allows it, and to write the budget's status as it will be without the pod.
+To "charge" an eviction to a budget is to check that the budget allows it, and to write the budget's status as
+it will be without the pod. Such an extra write in the pod's transaction is called a "reservation". A
+`ReservationSet` has these writes (`acquired`), and `preconditions`, which check that objects are unchanged.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 RETRY_AFTER_MS = 1000
 _REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
 # A budget requires `desiredHealthy` other pods to stay healthy, so the transaction checks that those pods are
-# unchanged. It checks at most this many, because a transaction may have only 128 comparisons in all.
+# unchanged. A transaction may have only 128 comparisons in all, so pods beyond this many go unchecked.
 COMPARED_PODS_MAX = 96
 
 
@@ -103,8 +103,8 @@ class Evictor:
             try:
                 request.reservations = await self._charge_budgets(pod)
             except TooManyRequests as error:
-                # `prepare` raises if the DeleteOptions' preconditions fail. A caller that meant another pod
-                # of this name should get that error, and not wait for this pod's budget.
+                # `prepare` is called only to raise an error if the DeleteOptions' preconditions fail. A
+                # caller that meant another pod of this name should get that error, and not wait for a budget.
                 request.prepare(self._clock.wall_ns())
                 if write_options.strict:
                     # `strict` is set for an eviction through the REST API. Kubernetes' clients compare the
@@ -117,7 +117,7 @@ class Evictor:
     async def _charge_budgets(self, pod: core.Pod) -> ReservationSet:
         """Charges the eviction to each budget that selects the pod. Raises: TooManyRequests."""
         # `current` lists the objects, and also returns a precondition: none was created or changed since.
-        found, no_other_budgets = await self._lister.current(
+        found, budgets_unchanged = await self._lister.current(
             Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace)
         )
         reservations = NO_RESERVATIONS
@@ -126,7 +126,7 @@ class Evictor:
                 reservations += await self._charge_budget(budget, pod)
         return ReservationSet(
             reservations.acquired,
-            preconditions=(no_other_budgets, *reservations.preconditions[:COMPARED_PODS_MAX]),
+            preconditions=(budgets_unchanged, *reservations.preconditions[:COMPARED_PODS_MAX]),
         )
 
     async def _charge_budget(self, budget: policy.PodDisruptionBudget, pod: core.Pod) -> ReservationSet:
@@ -136,13 +136,15 @@ class Evictor:
             # without counting the pods.
             _check_budget(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
-        # A percentage or `maxUnavailable` is relative to the replicas that the pods' controllers want.
-        counted = pods if budgets.needs_replicas(budget) else ()
-        lookup = await self._controllers(counted)
-        custom = await custom_replicas(counted, self._kinds, self._read)
+        # A percentage or `maxUnavailable` is relative to the replicas that the pods' controllers want. Only
+        # for such a budget are the controllers read.
+        pods_to_resolve = pods if budgets.needs_replicas(budget) else ()
+        lookup = await self._controllers(pods_to_resolve)
+        custom = await custom_replicas(pods_to_resolve, self._kinds, self._read)
         now_ns = self._clock.wall_ns()
         _check_budget(budget, budgets.status_of(budget, pods, lookup, now_ns, custom), pod)
         leaving = copy_of(pod)
+        # Setting the field, even to an empty time, makes the pod count as terminating.
         leaving.metadata.deletionTimestamp.SetInParent()
         others = [each for each in pods if each.metadata.uid != pod.metadata.uid]
         updated = copy_of(budget)

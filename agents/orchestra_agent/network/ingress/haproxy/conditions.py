@@ -1,8 +1,8 @@
 """Compiles a routing rule's matches on the path, method, headers and query parameters into HAProxy ACLs.
 
 Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`). A test is the text of one ACL
-without its name, and a rule matches if all its tests do. The variable txn.path holds the request's normalized
-path (see `paths.py`). `hosts.py` calls this module, which does no I/O.
+without its name, and a rule matches if all its tests do. A match of the type PATTERN is a regular expression.
+The variable txn.path holds the request's normalized path (see `paths.py`). `hosts.py` calls this module.
 
 `escape_word` makes a text one word of HAProxy's configuration, and `quote_argument` quotes an argument of a
 sample fetch or a converter. `checked_text` rejects a text that is too long or has a null character, and
@@ -59,9 +59,9 @@ def other_tests(rule: routes.Rule) -> list[str]:
         # HAProxy's own urlp() is not used, because it also splits at semicolons and tries every occurrence.
         # The first test checks that the parameter is present, and the second checks its first value.
         name = "".join(map(_query_byte_pattern, checked_text(parameter.name, "the query parameter").encode()))
-        first = quote_argument(f"^(?:.*?&)??{name}(?:=([^&]*+))?(?:&.*)?$")
+        first_value_pattern = quote_argument(f"^(?:.*?&)??{name}(?:=([^&]*+))?(?:&.*)?$")
         tests.append(f"query -m reg -- {escape_word(f'(?:^|&){name}(?:[=&]|$)')}")
-        tests.append(_test(rf"query,regsub({first},\1),url_dec(1)", parameter))
+        tests.append(_test(rf"query,regsub({first_value_pattern},\1),url_dec(1)", parameter))
     return tests
 
 

@@ -32,14 +32,15 @@ from collections.abc import Sequence
 from orchestra_agent.runtime.spawner.isolation import seccomp
 from orchestra_agent.runtime.spawner.linux import syscalls
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import SecuritySettings
 
 _CAPABILITIES_MAX = 64
-# A cache of compiled default filters, by (capabilities, whether for an image). Most containers have the same.
+# A cache of compiled default seccomp filters, by the values of `capabilities` and `of_image`.
 _filters: dict[tuple[int, bool], bytes] = {}
-_FILTERS_MAX = 64
+_CACHED_FILTERS_MAX = 64
 # The most bytes that are read of a container's /etc/passwd or /etc/group.
 _FILE_BYTES_MAX = 16 << 20
 
@@ -104,7 +105,7 @@ def profile_of(security: SecuritySettings | None, data_directory: str) -> bytes:
     if security["seccomp"] == "default":
         key = (security["capabilities"], security["of_image"])
         if key not in _filters:
-            if len(_filters) == _FILTERS_MAX:
+            if len(_filters) == _CACHED_FILTERS_MAX:
                 _filters.clear()
             _filters[key] = seccomp.default_filter(os.uname().machine, *key)
         return _filters[key]
@@ -122,30 +123,30 @@ def use_image_user(security: SecuritySettings) -> None:
     If a volume covers the image's /etc/passwd or /etc/group, it also fills in the supplementary groups now,
     from the image's own files, as containerd does.
     """
-    root = None
+    root_fd = None
     if security["hides_accounts"]:
         # open_tree(2) clones the root mount without the volumes that are mounted in it. Before Linux 5.2 that
         # fails, and the volume's files are used instead.
         with contextlib.suppress(OSError):
-            root = syscalls.clone_mount("/")
+            root_fd = syscalls.clone_mount("/")
     try:
         user_name, _, group_name = security["image_user"].partition(":")
         if user_name and security["user"] is None:
-            security["user"] = _resolve_id("user", user_name, "/etc/passwd", root)
+            security["user"] = _resolve_id("user", user_name, "/etc/passwd", root_fd)
         if group_name and security["group"] is None:
-            security["group"] = _resolve_id("group", group_name, "/etc/group", root)
-        if root is not None and security["user"] is not None:
-            security["group"], security["groups"] = _all_groups(security["user"], security, root)
+            security["group"] = _resolve_id("group", group_name, "/etc/group", root_fd)
+        if root_fd is not None and security["user"] is not None:
+            security["group"], security["groups"] = _all_groups(security["user"], security, root_fd)
             # The groups that list the user in /etc/group are now in `groups`, and are not looked up again.
             security["named_groups"] = False
     finally:
-        if root is not None:
-            os.close(root)
+        if root_fd is not None:
+            os.close(root_fd)
 
 
-def _resolve_id(kind: str, name: str, path: str, root: int | None) -> int:
+def _resolve_id(kind: str, name: str, path: str, root_fd: int | None) -> int:
     """Returns the id for the name or number of a user or a group. `path` is the file to look it up in."""
-    matches = (fields[2] for fields in _entries(path, root) if len(fields) > 2 and fields[0] == name)
+    matches = (fields[2] for fields in _entries(path, root_fd) if len(fields) > 2 and fields[0] == name)
     number = name if name.isdecimal() else next(matches, "0" if name == "root" else "")
     if not number.isdecimal() or int(number) >= 1 << 31:
         raise OSError(errno.EINVAL, f'the image runs as {kind} "{name}", which its {path} does not have')
@@ -180,6 +181,7 @@ def _switch_user(security: SecuritySettings) -> int:
     try:
         os.setresgid(group, group, group)
         if user is not None:
+            # Makes the user the owner of stdin, stdout and stderr, except for a device such as /dev/null.
             for fd in (0, 1, 2):
                 if os.isatty(fd) or not stat.S_ISCHR(os.fstat(fd).st_mode):
                     os.fchown(fd, user, -1)
@@ -215,39 +217,41 @@ def home_of(user: int) -> str:
     return "/"
 
 
-def _all_groups(user: int, security: SecuritySettings, root: int | None = None) -> tuple[int, list[int]]:
-    """Returns a container's primary and supplementary groups, given its user. For `root` see `_read`."""
-    primary, named = _groups_of(user, security["image_user"].partition(":")[0], root)
+def _all_groups(user: int, security: SecuritySettings, root_fd: int | None = None) -> tuple[int, list[int]]:
+    """Returns a container's primary and supplementary groups. For `root_fd` see `_read`."""
+    primary, named = _groups_of(user, security["image_user"].partition(":")[0], root_fd)
     group = primary if security["group"] is None else security["group"]
     return group, [*security["groups"], *(named if security["named_groups"] else ())]
 
 
-def _groups_of(user: int, wanted_name: str, root: int | None) -> tuple[int, list[int]]:
+def _groups_of(user: int, wanted_name: str, root_fd: int | None) -> tuple[int, list[int]]:
     """Returns the user's primary group (0 for an unknown user), and the groups that list the user by name.
 
     `wanted_name` selects the user if several have this id.
     """
-    users = [fields for fields in _entries("/etc/passwd", root) if len(fields) > 3 and fields[2] == str(user)]
+    passwd_entries = _entries("/etc/passwd", root_fd)
+    users = [fields for fields in passwd_entries if len(fields) > 3 and fields[2] == str(user)]
     if not users:
         return 0, []
     name, _, _, primary, *_ = next((fields for fields in users if fields[0] == wanted_name), users[0])
-    groups = (fields for fields in _entries("/etc/group", root) if len(fields) > 3 and fields[2].isdecimal())
+    group_entries = _entries("/etc/group", root_fd)
+    groups = (fields for fields in group_entries if len(fields) > 3 and fields[2].isdecimal())
     named = [int(fields[2]) for fields in groups if name in fields[3].split(",")]
     return int(primary) if primary.isdecimal() else 0, named
 
 
-def _entries(path: str, root: int | None = None) -> list[list[str]]:
+def _entries(path: str, root_fd: int | None = None) -> list[list[str]]:
     """Returns the fields of each line of a file like /etc/passwd."""
-    lines = (line.strip() for line in _read(path, root).decode(errors="replace").splitlines())
+    lines = (line.strip() for line in _read(path, root_fd).decode(errors="replace").splitlines())
     return [line.split(":") for line in lines if not line.startswith("#")]
 
 
-def _read(path: str, root: int | None = None) -> bytes:
-    """Returns a file's content, or b"" on any error. `root` is an open directory that stands for `/`."""
-    path = path if root is None else path.lstrip("/")
+def _read(path: str, root_fd: int | None = None) -> bytes:
+    """Returns a file's content, or b"" on any error. `root_fd` is an open directory that stands for `/`."""
+    path = path if root_fd is None else path.lstrip("/")
     try:
         # In an image, the file may be a pipe, or a symlink to /dev/zero.
-        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK, dir_fd=root), "rb", buffering=0) as file:
+        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK, dir_fd=root_fd), "rb", buffering=0) as file:
             return file.read(min(os.fstat(file.fileno()).st_size or 4096, _FILE_BYTES_MAX)) or b""
     except OSError:
         return b""
