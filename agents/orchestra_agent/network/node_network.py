@@ -88,8 +88,9 @@ class NodeNetwork:
         listener: NetworkListener,
     ) -> None:
         self._node = settings.name
-        # The names of devices and tables derive from a random number in the node's data directory.
-        self._names = KernelNames(SpawnerFiles(settings.data_dir).node_tag())
+        # The node's tag is a random number that is stored in its data directory. It makes the names of the
+        # node's network devices and nftables tables unique, because several nodes may run on one machine.
+        self._names = KernelNames(tag=SpawnerFiles(settings.data_dir).node_tag())
         self._address = address
         self._proxy = proxy
         self._runtime = runtime
@@ -135,7 +136,7 @@ class NodeNetwork:
             self.catalog,
             self._rules,
             listener.record_event,
-            # A node that stops responding makes the agent probe the paths at once.
+            # When another node seems to have become unreachable, the paths are probed at once.
             on_peer_silent=self._routes.probe_now,
         )
         # Warns when a Service's node port hides a program that listens on the same port of the machine.
@@ -175,8 +176,8 @@ class NodeNetwork:
         layout = self.pods.layout
         routes = self._routes
         # `routes.state` is the result of the last update of the routes. `faults` are problems that the probes
-        # have found, such as packet loss. `send_only_nodes` are NotReady nodes whose probes arrive here, but
-        # which do not answer this node's probes.
+        # have found, such as packet loss. `send_only_nodes` are NotReady nodes whose packets arrive here,
+        # while this node's probes to them get no reply.
         if netns.pod_network.is_rootless and not (self._rules.error or routes.faults or routes.state.error):
             return condition.rootless_network(layout)
         return condition.pod_network(
@@ -217,7 +218,7 @@ class NodeNetwork:
         """
         self._has_inherited_pods = has_pods
         await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
-        # `Orders` is the protobuf message for a batch of a master's updates.
+        # The topology is saved in the form in which masters send their updates: a `wire.Orders` message.
         self.topology.handle(wire.Orders.FromString(saved_topology))
         await self.configure()
 
@@ -346,9 +347,9 @@ class NodeNetwork:
             self.pods.layout = layout
             self._has_inherited_pods = False
             if layout != before:
-                # The proxy needs the node's zone for the topology hints of EndpointSlices.
+                # The proxy needs the node's zone to follow the zone hints of EndpointSlices.
                 self._proxy.zone = layout.zone if layout is not None else ""
-                # The proxy leaves the Services that fail this test to the nftables rules.
+                # The proxy serves the Services that need it, and the nftables rules serve all others.
                 self._proxy.serve_only(self._needs_proxy)
         await self._listener.ranges_changed()
         self._report_condition()
@@ -409,7 +410,7 @@ class NodeNetwork:
         if not has_gateway:
             # This node may still have devices for an earlier pod CIDR.
             await in_thread(devices.remove, self._names)
-        # This removes the pod networks that other nodes have left behind on this machine.
+        # This removes the unused pod networks of other nodes that once ran on this machine.
         await in_thread(devices.remove_abandoned, self._names)
         if overlap := await in_thread(prerequisites.check_overlap, layout):
             return overlap

@@ -35,8 +35,8 @@ class EvictionSignal(Enum):
     PIDS = "pid.available"
 
 
-# The default thresholds, as (percentage of the capacity, maximum). `capped_percentage` takes the smaller of
-# the two, because Kubernetes' fixed 100 MiB of memory would be too much for small machines.
+# The default thresholds, as (percentage of the capacity, maximum amount). For example, memory's is 5%, but at
+# most 100 MiB. Kubernetes always demands 100 MiB, which would be too much for small machines.
 _DEFAULTS: Mapping[EvictionSignal, tuple[int, int]] = {
     EvictionSignal.MEMORY: (5, 100 * MIB),
     EvictionSignal.DISK: BYTES_THRESHOLD,
@@ -68,7 +68,7 @@ def pids_max(proc: Path = Path("/proc/sys/kernel")) -> int:
 
 
 def measure(data_dir: Path) -> PressureReading:
-    """Reads the machine's capacity and what is available."""
+    """Reads the machine's capacity and what is available. `nodefs` is the file system of `data_dir`."""
     total, free = total_and_available_memory()
     disk = os.statvfs(data_dir)
     pids = pids_max()
@@ -113,7 +113,7 @@ def parse_thresholds(words: Iterable[str]) -> dict[EvictionSignal, str]:
 def threshold(signal: EvictionSignal, settings: Mapping[EvictionSignal, str], capacity: int) -> int:
     """Returns the amount that must stay available.
 
-    It is 0 if `capacity` is 0, which a file system without a limit on inodes reports for them.
+    It is 0 if `capacity` is 0. A file system that has no limit on inodes reports such an inode capacity.
     """
     text = settings.get(signal)
     if not capacity:

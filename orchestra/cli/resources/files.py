@@ -31,7 +31,7 @@ class LoadedManifests:
     warnings: list[str]
     # For each of `objects`, by its id(): the file and line that it comes from, and its parsed JSON.
     manifests: dict[int, ManifestObject] = field(default_factory=dict)
-    # Whether an unknown field is an error.
+    # Whether an unknown field is an error. False with --validate=warn, ignore or false.
     is_strict: bool = True
     # Whether the caller needs only the objects' kinds, namespaces and names, as `delete -f` does.
     by_name: bool = False
@@ -100,8 +100,8 @@ def load(
     by_name: the caller needs only kinds, namespaces and names, so errors in other fields are not reported.
     validate: the value of --validate.
     partial: a manifest may lack required fields, as for a server-side apply.
-    custom: accept instances of custom resources. Their kinds are not known here, so they are returned as
-        plain dictionaries. The caller must convert them to API objects once it has the cluster's CRDs.
+    custom: accept custom resources. Despite its declared type, `objects` then has a plain dictionary for
+        each. The caller must convert these to API objects once it has the cluster's CRDs.
     Raises: Reported, with the errors so far, for a file that could not be parsed to its end.
     """
     loaded = LoadedManifests([], [], [], is_strict=validate not in _LENIENT, by_name=by_name)

@@ -172,10 +172,10 @@ async def _wait(session: Session) -> int:
     )
     waits += [_wait_for_object(session, kind, namespace, name, wanted) for kind, namespace, name in missing]
     # For each of `waits`: the kind, the name, and the object if it exists already.
-    names: list[tuple[Kind, str, ApiObject | None]] = [
+    awaited: list[tuple[Kind, str, ApiObject | None]] = [
         (kind_of(obj), obj.metadata.name, obj) for obj in found.objects
     ]
-    names += [(kind, name, None) for kind, _, name in missing]
+    awaited += [(kind, name, None) for kind, _, name in missing]
     if not waits:
         if wanted == "delete":
             return 0
@@ -185,25 +185,25 @@ async def _wait(session: Session) -> int:
         async with asyncio.timeout(timeout_seconds):
             session.print_line(await wait)
 
-    answers = await asyncio.gather(*map(wait_and_print, waits), return_exceptions=True)
+    outcomes = await asyncio.gather(*map(wait_and_print, waits), return_exceptions=True)
     lines = []
-    for (kind, name, obj), answer in zip(names, answers, strict=True):
-        if isinstance(answer, TimeoutError):
+    for (kind, name, obj), outcome in zip(awaited, outcomes, strict=True):
+        if isinstance(outcome, TimeoutError):
             # `resource` adds the API group to the plural, as in `deployments.apps`. A custom kind is printed
             # without its group.
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
-            if obj is not None and wanted.startswith("condition=") and len(names) <= _EXPLAINED_MAX:
+            if obj is not None and wanted.startswith("condition=") and len(awaited) <= _EXPLAINED_MAX:
                 from orchestra.cli.why.hints import scheduling_hint
 
                 lines += await unready_reasons(session.client, obj)
-                if len(names) == 1:
+                if len(awaited) == 1:
                     # Explains why a pod cannot be scheduled.
                     lines += await scheduling_hint(session, obj)
-        elif isinstance(answer, Exception):
-            lines += format_error(answer)
-        elif answer is not None:
-            raise answer
+        elif isinstance(outcome, Exception):
+            lines += format_error(outcome)
+        elif outcome is not None:
+            raise outcome
     if lines:
         raise Reported(lines)
     return 0
@@ -218,8 +218,8 @@ async def _find_targets(
     command line selects. With `custom=True`, these may be custom resources as well as built-in ones.
     """
     if wanted == "create" and session.arguments:
-        # Parses the positional arguments. `targets` has a (kind, name) for `pod/web`, but none for `pods`.
         selection = await select_with_custom_kinds(session, session.arguments)
+        # `targets` are the objects that the arguments name, as in `pod/web`. It is empty for a bare `pods`.
         if selection.targets:
             return FoundObjects(), [(kind, session.namespace, name) for kind, name in selection.targets]
         return await _poll_until_found(session, timeout_seconds), []

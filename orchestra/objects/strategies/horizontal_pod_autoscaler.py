@@ -97,7 +97,7 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         ]
 
     def describe(self, out: "Description", obj: v2.HorizontalPodAutoscaler, related: Sequence[Any]) -> None:
-        """Writes the output of `orchestra describe`, which for this kind shows no `related` objects."""
+        """Writes the output of `orchestra describe`. It shows only `obj`, so `related` is unused."""
         from orchestra.objects.printers.autoscalers import describe_autoscaler
 
         describe_autoscaler(out, obj)
@@ -113,7 +113,7 @@ def _set_rule_defaults(rules: v2.HPAScalingRules, **policies: int) -> None:
 
 
 def _target_text(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
-    """Returns a metric's last value and its target, such as `cpu: 40%/80%`."""
+    """Returns a metric's current value and its target, such as `cpu: 40%/80%`."""
     field = metric.type[:1].lower() + metric.type[1:]
     if field not in ("object", "pods", "resource", "containerResource", "external"):
         return "<unknown type>"

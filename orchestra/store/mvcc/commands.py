@@ -96,11 +96,12 @@ _RESULTS = tuple(CompareResult)
 _SORT_ORDERS = tuple(SortOrder)
 _SORT_TARGETS = tuple(SortTarget)
 _ALARMS = tuple(AlarmType)
+# A Range's "options" are all its fields except the key. `_range_options(op)` returns their values.
 _RANGE_OPTIONS = tuple(field.name for field in pb.Range.DESCRIPTOR.fields if field.name != "key")
 _range_options = attrgetter(*_RANGE_OPTIONS)
 _DEFAULT_RANGE_OPTIONS = _range_options(Range(b""))
 # Nested transactions up to this size are decoded through a cache. Every write by a controller contains the
-# same small one, which checks that the server that runs the controller has not lost the leader election.
+# same small one, which checks that the writing server is still the one elected to run the controllers.
 _CACHED_TXN_BYTES_MAX = 256
 # `_COMPARE_HEADS[result][target]` is the start of an encoded Compare: the fields `result` and `target`, and
 # the tag of the field `key`.
@@ -245,15 +246,15 @@ def _encoded_txn(txn: Txn) -> bytes:
     faster.
     """
     parts = [_encoded_compare(compare) for compare in txn.compare]
-    packed = b""
+    puts_field = b""
     if len(txn.success) > 1 and all(map(_is_plain_put, txn.success)):
-        packed = _field(b"\x22", _encoded_puts(cast(Sequence[Put], txn.success)))
+        puts_field = _field(b"\x22", _encoded_puts(cast(Sequence[Put], txn.success)))
     else:
         for op in txn.success:
             parts.append(_field(b"\x12", _encoded_op(op)))
     for op in txn.failure:
         parts.append(_field(b"\x1a", _encoded_op(op)))
-    parts.append(packed)
+    parts.append(puts_field)
     return b"".join(parts)
 
 
@@ -296,7 +297,7 @@ def _encoded_op(op: Op) -> bytes:
         delete = pb.DeleteRange(key=op.key, range_end=op.range_end, prev_kv=op.prev_kv)
         return _field(b"\x1a", delete.SerializeToString())
     if _range_options(op) == _DEFAULT_RANGE_OPTIONS:
-        # A plain read of one key is common: a write of a Kubernetes object reads its key if a Compare fails.
+        # A plain read of one key is common: writes of Kubernetes objects have one in `Txn.failure`.
         return _field(b"\x0a", _field(b"\x0a", op.key))
     options = dict(zip(_RANGE_OPTIONS, _range_options(op), strict=True))
     return _field(b"\x0a", pb.Range(key=op.key, **options).SerializeToString())

@@ -4,6 +4,7 @@ A member is one replica of the store, inside a master (a control plane server). 
 id, and `state.node` is this member's own. Time is counted in ticks. The election timeout is random, between
 `settings.election_ticks` and twice that, and `state.election_elapsed` counts up to it. A configuration is a
 membership of the group. During a change of members, its `all_voters` has both the old and the new voters.
+`state.vote` is whom this member has voted for, and `state.votes` are the answers to its own vote requests.
 `state.is_vote_unsaved` is true until this member's term and vote are on its disk. `state.outbox` has the
 messages to send, and a message's `frm` is its sender.
 
@@ -36,7 +37,7 @@ from orchestra.store.raft.state import RaftState
 _STAGGER_TICKS = 2
 # A follower that grants a pre-vote postpones its own early election to at least this many ticks from now.
 _PRE_VOTE_GRACE_TICKS = 3
-# How many elections use short timeouts after the connection from the leader broke.
+# How many elections get a short timeout from `restart_election_timer` after the leader's connection broke.
 _FAST_ELECTIONS = 6
 # A slow write of the vote prolongs an election by at most this many election timeouts.
 _SLOW_VOTE_TIMEOUTS_MAX = 10
@@ -240,7 +241,7 @@ def _should_withdraw(state: RaftState, message: VoteRequest) -> bool:
     """
     log = state.log
     if (message.last_term, message.last_index) != (log.last_term, log.last_index):
-        # The other log is newer, so this member cannot get its vote.
+        # The sender's log is newer (the caller has rejected older ones), so it will not vote for this member.
         return True
     return message.frm < state.node
 

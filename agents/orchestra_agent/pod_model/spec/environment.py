@@ -3,13 +3,13 @@
 `pods/containers/container_spec.py` calls this for each start of a container. Downward API volumes use
 `field_value` and `resource_value`.
 
-Unlike in Kubernetes, all pods on some nodes share the node's network, and a container without an image runs
-in the node's file system. The node then chooses free ports and the volumes' paths, and tells the program
-about them in variables that Kubernetes lacks:
+Some nodes cannot isolate their pods. Without a pod network, all pods use the node's IP address, even without
+`hostNetwork`, so the node chooses free ports for them. Without mount namespaces, a volume cannot appear at
+its mountPath, and stays at its path on the node. So containers get variables that Kubernetes lacks:
 
 - HOST and PORT: the IP address and port on which the program should listen for its first containerPort;
-- HOST_<NAME> and PORT_<NAME>: the same for each named port;
-- VOLUME_<NAME>: the path of each mounted volume.
+- HOST_<NAME> and PORT_<NAME>: the same for named ports;
+- VOLUME_<NAME>: the path of each volume in `volumeMounts`.
 
 A `Config` is a ConfigMap or a Secret, and a `ConfigLookup` finds one by its kind and name. `Quantity.nanos`
 is an amount in billionths. `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
@@ -42,7 +42,7 @@ class EnvironmentFailure(OrchestraError):
 
 @dataclass(slots=True)
 class NodeFacts:
-    """The properties of the node, and of one pod on it, from which environment variables are computed."""
+    """The node's properties from which variables are computed. Each pod gets a copy with its own values."""
 
     name: str
     # The node's IP address. The node agent updates it when the machine's address changes.
@@ -52,7 +52,7 @@ class NodeFacts:
     memory_bytes: int
     # The variables that the container starts from, such as PATH. All other sources override them.
     base: Mapping[str, str]
-    # The pod's IP addresses. Empty in the instance that the whole node shares, and set in a pod's copy of it.
+    # The pod's IP addresses. If there are none, the node's address stands in for them.
     pod_addresses: tuple[str, ...] = ()
     # The variables in `base` that `environment_of` does not replace with its own HOSTNAME, HOST, PORT and so
     # on. For example, a Next.js image sets HOSTNAME=0.0.0.0 as the address to listen on, which must stay.
@@ -98,13 +98,12 @@ class HostPort:
 
     Unlike Kubernetes' hostPort, the listening port is not always a port of the node.
 
-    Do not reorder the fields: `lifecycle/checkpoint.py` restores them from disk by position.
+    Do not reorder the fields: they are saved on disk as a list, and restored by position.
     """
 
     name: str
     container_port: int
-    # The listening port: on the node if the pod shares the node's network, otherwise in the pod's own network
-    # namespace.
+    # The listening port: in the pod's own network namespace if it has one, and otherwise on the node.
     host_port: int
     protocol: str = "TCP"
     # The IP address to listen on, or "" for the node's address.
@@ -226,7 +225,7 @@ def environment_of(
 
 
 def _port_variables(node: NodeFacts, ports: Sequence[HostPort] | None) -> dict[str, str]:
-    """Returns the variables HOST and PORT, and HOST_<NAME> and PORT_<NAME> for each named port."""
+    """Returns HOST and PORT, and for each named port PORT_<NAME> and, if it has a `host`, HOST_<NAME>."""
     variables = {} if ports is None else {"HOST": node.pod_address}
     for index, port in enumerate(ports or ()):
         if index == 0:

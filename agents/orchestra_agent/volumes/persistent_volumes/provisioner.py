@@ -3,6 +3,8 @@
 It reconciles the disk with the volumes that the master (a control plane server) has sent (`catalog.py`), and
 reports each result to the master. It erases a volume only if the master has marked it for erasure, which
 happens after a user has deleted the volume or its claim, and never because the master does not list it.
+
+A volume's data is on one node, and other nodes may have a copy of it. All of these nodes erase the volume.
 """
 
 import asyncio
@@ -99,7 +101,7 @@ class VolumeProvisioner:
             return None
         if self._catalog.is_outdated(name):
             # The master has sent an older version of the PersistentVolume than this node has seen before, as
-            # when the cluster was restored from a backup. Leave the volume alone until the master catches up.
+            # when the cluster was restored from a backup. Wait until the master has updated the object.
             return None
         if volumes.is_marked_for_erasure(volume):
             has_data_or_copy = self._node in volumes.holders(volume)

@@ -18,7 +18,7 @@ from orchestra.base.system.portability import IS_LINUX
 
 # The errors of binding an address that this machine does not have, such as localhost's ::1 where IPv6 is off.
 _ADDRESS_UNAVAILABLE_ERRORS: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
-# With this many unanswered TCP retransmissions or probes, the peer counts as gone. A single one may be lost.
+# After this many unanswered TCP retransmissions or probes, the peer counts as gone. Losing one is normal.
 _UNANSWERED_MAX: Final = 2
 # With more than this in the socket's send queue, the connection counts as uploading.
 _UPLOAD_BYTES_MIN: Final = 4096
@@ -86,7 +86,7 @@ async def dial(host: str, port: int) -> socket.socket:
     attempts = [partial(_connected, *each) for each in await _addresses(host, port)]
     if len(attempts) == 1:
         return await attempts[0]()
-    _, connected = await first_to_succeed(attempts, failures=(OSError,), discard=_close)
+    _attempt_index, connected = await first_to_succeed(attempts, failures=(OSError,), discard=_close)
     return connected
 
 

@@ -28,7 +28,8 @@ from orchestra.pb.rest_v1_pb2 import ContainerMetrics, NodeMetrics, PodMetrics
 
 # An object, with the usage that its row of a Table shows.
 Row = tuple[NodeMetrics | PodMetrics, metrics.Usage]
-# The window to assume for node agents before Orchestra 0.5.0, which measure at least this long but report 0.
+# The window is the period over which CPU usage is averaged. Node agents before Orchestra 0.5.0 report it as
+# 0, although theirs is at least this long.
 _WINDOW_MS_MIN = 1000
 
 
@@ -96,7 +97,7 @@ def _resource_list(usage: metrics.Usage) -> dict[str, meta.Quantity]:
 
 async def _respond(call: RestCall, rows: Sequence[Row]) -> HttpResponse | None:
     """Answers with one object, a list or a Table, as the request asks. Raises: NotFound."""
-    # Chooses the format by the Accept header. The argument lets the client ask for a Table, as kubectl does.
+    # Chooses the format by the Accept header. Besides the objects themselves, a client may ask for a Table.
     response_format = call.negotiate_format(formats.TABLE)
     target = call.target
     if target.name and not rows:

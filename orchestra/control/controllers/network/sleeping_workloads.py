@@ -45,7 +45,7 @@ class ScaleToZeroEntry:
 
     kind: Kind
     workload: ScalableObject
-    # The Services that select its pod template, by name. The value is False for a headless Service.
+    # The names of the Services that select its pod template, each mapped to whether it has a cluster IP.
     services: dict[str, bool] = field(default_factory=dict)
     # Whether `record_use` has recorded a connection or request that the controller has not acted on yet.
     has_pending_use: bool = False
@@ -78,7 +78,7 @@ class ScaleToZeroIndex:
         # The work queue of the scale-to-zero controller. Its keys are the uids of workloads.
         self.queue = queue
         self.by_uid: dict[str, ScaleToZeroEntry] = {}
-        # Set when the first workload is added, and never cleared.
+        # Set when the first workload is added, and never cleared. The scale-to-zero controller starts then.
         self.has_workloads = asyncio.Event()
         # The EndpointSlice controller sets this. It is called with each Service whose slices may have to
         # change.
@@ -89,6 +89,7 @@ class ScaleToZeroIndex:
         self._services = informers.of(SERVICE)
         self._replica_sets = informers.of(REPLICA_SET)
         self._pods = informers.of(POD)
+        # The informers that fill this index. A controller that reads the index waits until they have synced.
         self.informers: tuple[Informer, ...] = (self._services, *map(informers.of, SCALE_TO_ZERO_KINDS))
         self._services.subscribe(self._service_changed)
         for kind in SCALE_TO_ZERO_KINDS:

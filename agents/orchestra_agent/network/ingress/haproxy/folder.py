@@ -70,7 +70,7 @@ class ConfigFolder:
             expected = render_files(state, stamp, self._version)
             if any((self.current / name).read_bytes() != _encoded(text) for name, text in expected.items()):
                 return None
-            # `state.pems` maps the name of each certificate file to the digest of its content.
+            # `state.pems` maps the path of each certificate file to the digest of its content.
             pems = {file: Pem.from_content((self.current / file).read_bytes()) for file in state.pems}
             if any(pem.digest != state.pems[file] for file, pem in pems.items()):
                 return None
@@ -121,9 +121,9 @@ class ConfigFolder:
             if name.startswith(_PREFIX) and name not in (new.name, previous):
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
-        # Delete the sockets that HAProxy no longer uses. "admin" and "master" are its control sockets, and
-        # each frontend has a socket of the same name. RELEASED is the name of one more frontend, which is
-        # always kept: the agent forwards requests to it once their Service has scaled up from zero pods.
+        # Delete the sockets that HAProxy no longer uses. "admin" and "master" are its control sockets. Each
+        # frontend listens on a socket that is named after it. RELEASED names an extra frontend: the agent
+        # holds the requests for a Service that has no pods, and passes them to it once a pod has started.
         self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:

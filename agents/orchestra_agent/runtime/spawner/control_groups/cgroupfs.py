@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator
 
 from orchestra_agent.runtime.spawner.linux import mountinfo
 
-# The controllers of cgroup v1 in which every container gets a cgroup.
+# Under cgroup v1, every container gets a cgroup in the hierarchy of each of these controllers.
 CONTROLLERS = ("memory", "cpu", "cpuacct", "pids", "freezer")
 # The controller of cgroup v1 that restricts access to devices. It is not in CONTROLLERS, because privileged
 # containers are not restricted, and so get no cgroup in it.
@@ -139,7 +139,7 @@ def groups_of(proc: str) -> dict[str, str]:
 
 
 def own_groups(proc: str, *, every: bool = False) -> dict[str, tuple[str, str]]:
-    """Returns (mount point, directory of the process's cgroup) by controller ("" for cgroup v2).
+    """Returns where the cgroups of `proc` are: (mount point, directory) by controller ("" for cgroup v2).
 
     With `every`, the result has all v1 controllers, and not only those in CONTROLLERS and DEVICES.
     """

@@ -30,8 +30,8 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.devices import mount_dev
 from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID
 
-# Instead of an image's program, a container can run one that is installed on the host, with the host's files
-# as its root. It can have an image too, of which only this directory is mounted.
+# A container can run a program of the host, such as Python, with the host's files as its root. If such a
+# container names an image too, only this directory of the image is mounted.
 _APP = "/app"
 # A tmpfs has no source device. This name appears in the device's column in /proc/mounts.
 _TMPFS_SOURCE = "orchestra"
@@ -49,7 +49,7 @@ def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
         return
     make_upper(upper)
     lower = [*_top_first(layers), node.mount_points_layer]
-    # `name` is the source that /proc/mounts shows.
+    # In /proc/mounts, `name` appears in the device's column.
     mount_overlay(root, lower, upper, node.image_options, name="overlay")
     for path in KERNEL_DIRECTORIES:
         _make_directory(root + path)
@@ -64,12 +64,12 @@ def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
     root = node.mount_point
     if node.image_options:
         make_upper(upper)
-        # `image_layer` stands in for an image. It has only the directories /proc, /sys and /dev.
+        # `image_layer` is a placeholder for an image. It has only the directories /proc, /sys and /dev.
         mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
         _mount_without_overlay(root, ())
-    # `has_node_layer` is true if the spawner has the privileges to create device files. It has then created
-    # them in the /dev of `image_layer`.
+    # The "node layer" is a layer with device files, for containers whose root is the host's files. Only a
+    # spawner that runs as root can create it, and then it creates the devices in `image_layer` too.
     has_device_files = bool(node.image_options) and node.has_node_layer
     if not has_device_files:
         # Bind-mounts devices of the host instead.

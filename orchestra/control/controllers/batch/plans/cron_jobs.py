@@ -30,7 +30,7 @@ class CronPlan:
     # The next scheduled time. None if the CronJob is suspended or its schedule is invalid.
     next_time: int | None = None
     create: batch.Job | None = None
-    # The running Jobs to delete before `create` is created.
+    # With the concurrencyPolicy Replace, the running Jobs, which are deleted before the new one is created.
     replace: Sequence[batch.Job] = ()
     # The event to record if no Job can start, or if one starts after many missed times.
     notice: Notice | None = None
@@ -72,8 +72,8 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
     if running and spec.concurrencyPolicy == "Forbid":
         message = f"The job of {when} waits for job {running[0].metadata.name}: concurrencyPolicy is Forbid"
         return CronPlan(next_time, notice=("Normal", "JobAlreadyActive", message))
-    # The Job is built from the jobTemplate. SCHEDULED_AT is batch.kubernetes.io/cronjob-scheduled-timestamp.
-    job = jobs.job_from(cron, job_name(cron, due))
+    job = jobs.job_from(cron, name=job_name(cron, due))
+    # This is the annotation batch.kubernetes.io/cronjob-scheduled-timestamp.
     job.metadata.annotations[jobs.SCHEDULED_AT] = when
     if spec.HasField("startingDeadlineSeconds"):
         # Times that are older than the deadline do not count towards _MISSED_TIMES_MAX.

@@ -101,7 +101,7 @@ class _Planner:
         revision = deployment_revisions.max_revision(draft.original for draft in self.old) + 1
         if self.new is not None:
             changed = self.new.changed
-            # `exists` is whether the ReplicaSet is already stored in the cluster.
+            # With `exists`, a revision number that is replaced is kept in the annotation revision-history.
             deployment_revisions.annotate_new(deployment, changed, revision, exists=True)
             if changed.spec.minReadySeconds != deployment.spec.minReadySeconds:
                 changed.spec.minReadySeconds = deployment.spec.minReadySeconds
@@ -157,6 +157,7 @@ class _Planner:
         """RollingUpdate: scales the new ReplicaSet up, then the old ones down as availability allows."""
         self.sync_new(create=True)
         if self.new is None:
+            # Its creation has only just been planned. A later reconcile continues the rollout.
             return
         self.new.size = deployment_scaling.new_size(self.deployment, self.drafts, self.new)
         if self.new.size > self.new.size_before:
@@ -235,7 +236,7 @@ class _Planner:
 
 
 def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
-    """Returns the next safe step of the rollout at the wall time `now_ns`."""
+    """Returns the next step of the rollout at the wall time `now_ns`."""
     deployment = observed.deployment
     planner = _Planner(observed, now_ns)
     if deployment.metadata.HasField("deletionTimestamp"):
