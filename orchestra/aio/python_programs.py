@@ -27,7 +27,7 @@ runpy.run_module("pip", run_name="__main__", alter_sys=True)
 
 
 async def run_python(*arguments: str, cwd: Path | None = None) -> str:
-    """Runs Python with these arguments, and returns "" on success or else the end of its output.
+    """Runs Python with these arguments. Returns "" on success, or else the last 4,000 bytes of its output.
 
     Cancelling kills the program.
     """
@@ -74,10 +74,10 @@ def wheel_platform_tags(machine: str, libc: str, version: tuple[int, ...]) -> li
     `machine` is the CPU architecture. `libc` is "musl" or else means glibc, and `version` is its (major,
     minor).
     """
-    major, newest = version
+    major, newest_minor = version
     family = "musllinux" if libc == "musl" else "manylinux"
     names = []
-    for minor in range(newest, -1, -1):
+    for minor in range(newest_minor, -1, -1):
         names.append(f"{family}_{major}_{minor}")
         if family == "manylinux" and minor in LEGACY_MANYLINUX_TAGS:
             names.append(LEGACY_MANYLINUX_TAGS[minor])
@@ -100,5 +100,5 @@ async def run_pip(
     if importlib.util.find_spec("pip") is None:
         raise OrchestraError(f"{needed_by} needs pip: run `{sys.executable} -m ensurepip`")
     quiet = "--quiet", "--no-input", "--disable-pip-version-check"
-    start = ("-c", _PIP_WITH_MARKERS, json.dumps(markers)) if markers else ("-m", "pip")
-    return await run_python(*start, subcommand, *quiet, *arguments, cwd=cwd)
+    pip_arguments = ("-c", _PIP_WITH_MARKERS, json.dumps(markers)) if markers else ("-m", "pip")
+    return await run_python(*pip_arguments, subcommand, *quiet, *arguments, cwd=cwd)

@@ -73,13 +73,13 @@ async def proxy_request(
                 # and keep it running until the request ends.
                 await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
-            async with client.connect(namespace, pod, port) as remote, _as_socket(remote) as link:
+            async with client.connect(namespace, pod, port) as tunnel, _as_socket(tunnel) as sock:
                 tls = (
                     {"ssl": _unverified_tls_context(), "server_hostname": ""}
                     if parsed.scheme == "https"
                     else {}
                 )
-                reader, writer = await asyncio.open_connection(sock=link, **tls)  # type: ignore[arg-type]
+                reader, writer = await asyncio.open_connection(sock=sock, **tls)  # type: ignore[arg-type]
                 try:
                     writer.write(request)
                     return await _read_response(http, reader, limit_bytes)
@@ -126,18 +126,19 @@ async def _read_response(
             if len(body) > limit_bytes:
                 raise BadRequest(f"the response is longer than {limit_bytes} bytes: use port-forward for it")
         elif head is not None:
+            # The event is h11.EndOfMessage: the response is complete.
             headers = tuple((name.decode(), value.decode("latin-1")) for name, value in head.headers)
             return ProxyResponse(head.status_code, head.reason.decode("latin-1"), headers, bytes(body))
 
 
 @asynccontextmanager
-async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
-    """Wraps the stream to the pod in a socket, since asyncio speaks TLS only on sockets. Raises: ApiError."""
-    http_side, pod_side = socket.socketpair()
-    with http_side, pod_side:
-        reader, writer = await asyncio.open_connection(sock=pod_side)
-        # `pump` copies data in both directions until the stream ends.
-        pumping = asyncio.create_task(pump(reader, writer, remote))
+async def _as_socket(tunnel: Exchange) -> AsyncIterator[socket.socket]:
+    """Wraps the tunnel to the pod in a socket, since asyncio speaks TLS only on sockets. Raises: ApiError."""
+    http_side, tunnel_side = socket.socketpair()
+    with http_side, tunnel_side:
+        reader, writer = await asyncio.open_connection(sock=tunnel_side)
+        # `pump` copies data in both directions until the tunnel closes.
+        pumping = asyncio.create_task(pump(reader, writer, tunnel))
         pumping.add_done_callback(lambda _: writer.close())
         try:
             yield http_side
@@ -145,7 +146,7 @@ async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
             pumping.cancel()
             writer.transport.abort()
             await asyncio.wait([pumping])
-            # Raise the stream's error, so that a truncated body is not taken as complete. A ConnectionError
+            # Raise the tunnel's error, so that a truncated body is not taken as complete. A ConnectionError
             # only means that we have closed the socket pair.
             with suppress(ConnectionError, asyncio.CancelledError):
                 pumping.result()

@@ -39,7 +39,7 @@ PLATFORM = Flag(
 
 
 def registries_file(session: Session) -> Path:
-    """Returns the file with image registries' mirrors and credentials: --registries, from `cli/flags.py`.
+    """Returns the path of --registries, a file with the mirrors and credentials of image registries.
 
     Raises: UsageError if the flag is given and the file does not exist. The default file may be missing.
     """

@@ -41,7 +41,7 @@ async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
 
 
 def restore_images(file: Path, data_dir: Path) -> None:
-    """Copies a backup's images into the master's data directory that was restored from this backup."""
+    """Copies a backup's images into a master's `data_dir`, after the key-value store was restored there."""
     try:
         with closing(Annex(SystemDisk(), file)) as annex:
             restore_pieces(annex, data_dir)
@@ -64,6 +64,7 @@ def print_contents(session: Session, file: Path) -> Contents:
     contents = contents_of(file)
     for problem in contents.problems:
         session.warn(f"Warning: the backup lacks {problem}")
+    # Not every command that calls this function has these two flags.
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
     # The number of objects of each custom kind.

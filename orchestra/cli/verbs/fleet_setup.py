@@ -35,8 +35,9 @@ from orchestra.objects.findings.finding import abbreviate_names
 def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
     """Returns the saved fleet, merged with the hosts of the inventory file (-f) or of `host_arguments`.
 
-    Each fleet has a context of the same name in the client configuration (like a kubeconfig). Unless the user
-    names a fleet, that of the current context is used. The hosts in `host_arguments` get `roles`.
+    Each fleet has a context of the same name in the client configuration (like a kubeconfig). The fleet's
+    name comes from `options.context`, else from the inventory file, else from the current context. The hosts
+    in `host_arguments` get `roles`.
     """
     options = session.options
     if options.filename and host_arguments:
@@ -45,8 +46,8 @@ def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequ
         raise UsageError("--timeout must be more than 0, such as 5m")
     if options.filename:
         given = load_inventory(Path(options.filename))
-        # An Ansible inventory may have hosts without a role, which are skipped. `left_out` has their names,
-        # by their Ansible groups. `abbreviate_names` lists the first few, and counts the rest.
+        # An Ansible inventory may have hosts without a role, which are skipped. `left_out` lists them by
+        # their Ansible groups: {"db, web": ["host1"]}. `abbreviate_names` shortens a long list.
         for groups, names in given.left_out.items():
             session.warn(
                 f"warning: left out, because the group {groups} gives no role: {abbreviate_names(names)}. "
@@ -69,7 +70,8 @@ async def connect_to_fleet(
 ) -> AsyncIterator[FleetOperation]:
     """Opens the SSH connections, and yields the object that runs a command's steps on the hosts.
 
-    With `changes`, it also holds a file lock, so that no other command on this computer changes the fleet.
+    `changes` says that the command modifies the fleet. A file lock then keeps other commands on this computer
+    from modifying it at the same time.
     """
     options = session.options
     progress = FleetProgress(session.out)
@@ -85,13 +87,13 @@ async def connect_to_fleet(
     def use_piped_password(_prompt: str) -> str:
         return piped_password
 
-    ask: Callable[[str], str] | None = None
+    ask_sudo_password: Callable[[str], str] | None = None
     if piped_password:
-        ask = use_piped_password
+        ask_sudo_password = use_piped_password
     elif is_terminal(descriptor=0):
-        ask = prompt_for_password
+        ask_sudo_password = prompt_for_password
     with saved.locked() if changes else nullcontext():
-        async with SshPool(options.ssh_config, ask) as ssh:
+        async with SshPool(options.ssh_config, ask_sudo_password) as ssh:
             yield FleetOperation(saved.hosts, ssh, progress, options.timeout)
 
 

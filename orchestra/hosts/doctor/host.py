@@ -24,6 +24,7 @@ MIB: Final = 1 << 20
 _DATA_BYTES_MIN: Final = 64 * MIB
 # With less than this, it is a warning.
 _DATA_BYTES_RECOMMENDED: Final = 1024 * MIB
+# The kernel parameter that enables the cgroup memory controller.
 _MEMORY_ON: Final = "cgroup_enable=memory"
 _MEMORY_PARAMETERS: Final = f"{_MEMORY_ON} cgroup_memory=1"
 # A script that enables the cgroup memory controller in the Raspberry Pi's cmdline.txt at "$file". It replaces
@@ -123,11 +124,11 @@ def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
 def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
     """Yields a finding for each port that is in use, and that a role which is not installed yet needs."""
     for port in purpose.ports_to_be_bound:
+        # `facts.ports` has the name of the program that listens on each port in use, or "" if it is unknown.
         program = facts.ports.get((port.protocol, port.number))
         if program is None:
             continue
-        # An empty name means that the port is in use, but its program is unknown. `port.use` names the part
-        # of Orchestra that needs the port.
+        # `port.use` names the part of Orchestra that needs the port.
         problem = f"{program or 'something else'} has {port}, which {port.use} needs"
         if port == VXLAN_PORT:
             # This is not fatal: nodes on one network need no VXLAN, and VXLAN devices can share the port.
@@ -213,17 +214,17 @@ def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
     # `facts.firewalls` has the chains that drop packets by default. A chain's `owner` is the tool that
     # manages it, and `has_pod_rule` is whether its table already has a rule for pods' traffic. Chains of
     # iptables, Docker and ufw are ignored, because the node agent adds its own rules to them.
-    closed = [
+    blocking_chains = [
         each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.has_pod_rule
     ]
-    for owner in dict.fromkeys(each.owner for each in closed):
-        chains = [each for each in closed if each.owner == owner]
+    for owner in dict.fromkeys(each.owner for each in blocking_chains):
+        chains = [each for each in blocking_chains if each.owner == owner]
         # The `nft` or `firewall-cmd` commands that add rules to accept pods' packets.
         commands = "; ".join(dict.fromkeys(line for each in chains for line in accept_pods_commands(each)))
-        what = "forwarded" if any(each.hook == "forward" for each in chains) else "incoming"
+        direction = "forwarded" if any(each.hook == "forward" for each in chains) else "incoming"
         when = "" if owner == "firewalld" else " now and at each boot"
         yield Finding(
-            f"{owner} drops {what} packets, so pods get no addresses of their own",
+            f"{owner} drops {direction} packets, so pods get no addresses of their own",
             f"run `{commands}`{when}, and restart the agent if it runs",
             is_fatal=False,
         )

@@ -37,9 +37,10 @@ from orchestra.images.oci.targets import NodeTarget
 T = TypeVar("T")
 _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
 _OCTETS: Final = {"Content-Type": "application/octet-stream"}
+# How many image indexes may be nested above a manifest.
 _INDEX_DEPTH_MAX: Final = 4
-# The pause after a failed attempt to download a blob. The next value applies each time that all endpoints
-# have failed without sending data. When no value is left, the download fails.
+# The pause after a failed attempt to download a blob, for each round of attempts at all endpoints. Receiving
+# data resets the count of rounds. A failure after the last round ends the download.
 _PAUSES_S: Final = (0.0, 0.1, 0.5)
 # A download may be interrupted _INTERRUPTIONS_MAX times, and once more for each _BYTES_PER_INTERRUPTION
 # bytes that it has received.
@@ -124,8 +125,8 @@ class RegistryClient:
     ) -> tuple[str, Manifest]:
         """Returns the digest of a version, which may be that of an index, and the manifest for a platform.
 
-        `node` describes the node's Python and C library. `orchestra push` can build an image that contains
-        only an application and uses the node's Python, so the chosen manifest must be compatible with them.
+        `orchestra push` can build an image that contains only an application and uses the node's Python. Such
+        an image is chosen only if it fits the node's Python and C library, which `node` describes.
         """
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
@@ -164,21 +165,21 @@ class RegistryClient:
                 if error.status == 404 and foreign_urls and not session.endpoint.in_cluster:
                     foreign_url = foreign_urls.pop(0)
                     continue
-                rounds = failures_without_data // len(self._sessions)
+                failed_rounds = failures_without_data // len(self._sessions)
                 # If the server has answered with a transient error status and has no fallback,
                 # `session.request` has already repeated the request.
                 was_retried = error.status and not session.endpoint.has_fallback
                 is_final = not error.is_transient or was_retried
                 if (
                     is_final
-                    or rounds == len(_PAUSES_S)
+                    or failed_rounds == len(_PAUSES_S)
                     or interruptions >= _INTERRUPTIONS_MAX + offset // _BYTES_PER_INTERRUPTION
                 ):
                     raise
                 self._demote(session)
                 failures_without_data += 1
                 interruptions += 1
-                await asyncio.sleep(_PAUSES_S[rounds])
+                await asyncio.sleep(_PAUSES_S[failed_rounds])
 
     async def read_blob(
         self, repository: str, blob: Descriptor, bytes_max: int = MANIFEST_BYTES_MAX
@@ -298,8 +299,8 @@ class RegistryClient:
             # If no master answers, the caller's request fails and reports why.
             with suppress(RegistryError):
                 pings = [partial(_ping, each) for each in sessions]
-                fastest, _ = await first_to_succeed(pings, failures=(RegistryError,))
-                self._sessions = [*sessions[fastest:], *sessions[:fastest]]
+                fastest_index, _ = await first_to_succeed(pings, failures=(RegistryError,))
+                self._sessions = [*sessions[fastest_index:], *sessions[:fastest_index]]
 
     async def _with_failover(self, attempt: Callable[[RegistrySession], Awaitable[T]]) -> T:
         """Runs `attempt` with one endpoint after another, until it succeeds or fails permanently."""
@@ -339,23 +340,23 @@ async def download(
         "GET", url, scope, {"Range": f"bytes={offset}-"} if offset else {}
     ) as response:
         # A server may ignore Range, or begin at an earlier byte.
-        at = offset if response.status == 206 else 0
-        if begun := re.match(r"bytes ([0-9]{1,19})-", response.headers.get("Content-Range", "")):
-            at = int(begun[1])
-        if at > offset:
-            why = f"{session.name} sends {blob.digest} from byte {at} on, and not from {offset}"
+        position = offset if response.status == 206 else 0
+        if content_range := re.match(r"bytes ([0-9]{1,19})-", response.headers.get("Content-Range", "")):
+            position = int(content_range[1])
+        if position > offset:
+            why = f"{session.name} sends {blob.digest} from byte {position} on, and not from {offset}"
             raise RegistryError(why, response.status)
         async for chunk in response.content.iter_any():
-            skipped = max(0, offset - at)
-            at += len(chunk)
-            if at > blob.size:
+            skipped = max(0, offset - position)
+            position += len(chunk)
+            if position > blob.size:
                 break
-            if at > offset:
+            if position > offset:
                 yield chunk[skipped:]
-    if at > blob.size:
+    if position > blob.size:
         raise FormatError(f"{session.name} sends more than the {blob.size} bytes of {blob.digest}")
-    if at < blob.size:
-        raise RegistryError(f"{session.name} sends only {at} of the {blob.size} bytes of {blob.digest}")
+    if position < blob.size:
+        raise RegistryError(f"{session.name} sends only {position} of the {blob.size} bytes of {blob.digest}")
 
 
 def _pull_scope(repository: str) -> str:

@@ -4,8 +4,9 @@ A master is a control plane server. `embedded_backend.py`, which starts its buil
 from here: `publish` updates the master's addresses, `promote` turns it from a learner into a voter after a
 join, and `watch_removal` notices that it has been removed.
 
-`ask_hello` calls the RPC Hello, which asks a master for its identity and its list of members. A *peer
-address* is where the other masters reach a member's Raft port.
+`ask_hello` calls the RPC Hello, which asks a master for its identity and its list of members. A master that
+is not in the cluster with the id `cluster` answers with an error. A *peer address* is where the other masters
+reach a member's Raft port.
 """
 
 import asyncio
@@ -49,14 +50,14 @@ class OwnMember:
         )
 
     async def publish(self, api_address: str, etcd_address: str) -> None:
-        """Writes this master's addresses to the membership, and retries until that is done.
+        """Writes this master's peer, API and etcd addresses to the member list, and retries until done.
 
         `etcd_address` is where this master serves its etcd-compatible API, or "" if it does not.
         """
         # The master's own peer address, according to its settings. It is "" if Raft listens on no port.
         peer = self._settings.peer_advertise
         backoff = Backoff(*PUBLISH_BACKOFF_MS)
-        logged = ""
+        last_logged_error = ""
         while peer:
             own = self._info()
             if own is None or tuple(own.peer_addresses) == (peer,):
@@ -67,8 +68,8 @@ class OwnMember:
             except (MembershipRefused, StoreUnavailable) as error:
                 if isinstance(error, PeerAddressExists):
                     await self._take_over_address(peer)
-                if str(error) != logged:
-                    logged = str(error)
+                if str(error) != last_logged_error:
+                    last_logged_error = str(error)
                     log.info("could not publish the peer address", address=peer, why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
         await self._member.publish_addresses(api_address, etcd_address)
@@ -142,7 +143,7 @@ class OwnMember:
         own = int(member.member_id, 16)
         others = [info.peer_addresses for info in member.membership() if info.id != own]
         answers = await self._ask_hello(
-            [at for addresses in others for at in addresses], cluster=member.cluster_id
+            [address for addresses in others for address in addresses], cluster=member.cluster_id
         )
         for answer in answers.values():
             # Only the leader's own answer counts. `answer.member` is the id of the master that answers, and

@@ -109,7 +109,7 @@ class Field:
     list_set: bool
     # The values are secret, so error messages do not show them.
     sensitive: bool
-    # The field is not a pointer in Go, so its zero value means the same as no value.
+    # In Kubernetes' Go type, the field is not a pointer, so its zero value means the same as no value.
     plain: bool
     # Server-side apply: one manager owns the whole message or map. In a list with `map_keys`, this applies to
     # each item.
@@ -151,6 +151,7 @@ class Schema:
     def parts(self) -> "list[Schema]":
         """Returns this schema and those of all objects nested in it at any depth, each once."""
         found = [self]
+        # The loop also visits the schemas that it appends.
         for part in found:
             for field in part:
                 if field.schema is not None and field.schema not in found:
@@ -188,11 +189,11 @@ _schemas = RecursiveMemo(_new_schema, _add_fields)
 
 def _field(descriptor: Any) -> Field:
     options = descriptor.GetOptions().Extensions[options_pb2.k8s]
-    value = descriptor
+    value_descriptor = descriptor
     is_map = descriptor.message_type is not None and descriptor.message_type.GetOptions().map_entry
     if is_map:
-        value = descriptor.message_type.fields_by_name["value"]
-    shape = _shape(value)
+        value_descriptor = descriptor.message_type.fields_by_name["value"]
+    shape = _shape(value_descriptor)
     is_go_struct_value = options.plain and descriptor.message_type is not None
     return Field(
         name=descriptor.name,
@@ -201,9 +202,9 @@ def _field(descriptor: Any) -> Field:
         is_list=descriptor.is_repeated and not is_map,
         is_map=is_map,
         inline_path=(),
-        schema=schema_of(value.message_type) if shape is Shape.OBJECT else None,
-        enum=value.enum_type,
-        # Kubernetes' JSON normally has an unset field only if it is required, or is a struct and no pointer
+        schema=schema_of(value_descriptor.message_type) if shape is Shape.OBJECT else None,
+        enum=value_descriptor.enum_type,
+        # Kubernetes' JSON normally includes an unset field only if it is required, or is a non-pointer struct
         # in Go. The exceptions are marked with the option `always` (written) or `omitted` (not written).
         always_written=options.always or ((options.required or is_go_struct_value) and not options.omitted),
         required=options.required,

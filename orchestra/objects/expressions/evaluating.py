@@ -6,7 +6,7 @@ a thread with Kubernetes' full budgets. The error messages are Kubernetes'.
 
 `AdmissionPrograms` has the compiled expressions of the policy or webhook, in the order of its spec. An
 `Expression` has a `program` if it has compiled, and otherwise a `problem`, the compiler's error message.
-A policy's validations together may cost REQUEST_COST_MAX. Separately, so may its audit annotations.
+A policy has two budgets of REQUEST_COST_MAX: one for all its validations, and one for its audit annotations.
 """
 
 from collections.abc import Mapping, Sequence
@@ -172,6 +172,7 @@ class Evaluation:
         except OutOfBudget as error:
             return PolicyFailure(f"failed messageExpression: {error}", index)
         computed = computed.strip() if isinstance(computed, str) else ""
+        # A result that is not a string, is too long or has several lines is ignored.
         if len(computed.encode(errors="replace")) > _MESSAGE_BYTES_MAX or "\n" in computed:
             computed = ""
         message = (

@@ -56,7 +56,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     # A write of the status subresource changes no metadata.
     metadata_writable_via_status = ()
     # How many JSON values (strings, numbers, lists and so on) a definition may contain. Schemas can be very
-    # large, so this is the most that the parser accepts, ten times the default for a kind.
+    # large, so this is the most that the parser accepts. The default of other kinds is a tenth of it.
     values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS
@@ -73,6 +73,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
 
     def prepare_create(self, obj: Definition, now_ns: int) -> None:
         _record_storage_version(obj)
+        # Make the field present, although it is still empty.
         obj.status.acceptedNames.SetInParent()
 
     def prepare_update(self, new: Definition, old: Definition, now_ns: int) -> None:
@@ -84,8 +85,8 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
 
     def prepare_delete(self, obj: Definition) -> None:
         metadata = obj.metadata
-        # The caller has set deletionTimestamp and incremented the generation. Undo the increment, as
-        # Kubernetes makes none here. A new generation would make the API server reload the definition, and
+        # The caller has set deletionTimestamp and incremented the generation. Undo the increment: Kubernetes
+        # keeps the generation here. A new generation would make the API server reload the definition, and
         # close all watches on its custom objects just before those objects are deleted.
         metadata.generation = max(metadata.generation - 1, 0)
         metadata.ClearField("deletionGracePeriodSeconds")
@@ -134,7 +135,8 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     def validate_update(self, errors: FieldErrors, new: Definition, old: Definition) -> None:
         from orchestra.objects.schemas.checks import check_schemas
 
-        check_schemas(errors, new.spec.versions[:VERSIONS_MAX], old.spec.versions)
+        # Schemas that the old definition already has are not checked again.
+        check_schemas(errors, new.spec.versions[:VERSIONS_MAX], stored=old.spec.versions)
         immutable_fields = [
             ("group", new.spec.group, old.spec.group),
             ("names.plural", new.spec.names.plural, old.spec.names.plural),
@@ -165,8 +167,8 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
 
     def update_warnings(self, new: Definition, old: Definition) -> list[Violation]:
         new_warnings = self.warnings(new)
-        known = self.warnings(old) if new_warnings else ()
-        return [each for each in new_warnings if each not in known]
+        old_warnings = self.warnings(old) if new_warnings else ()
+        return [each for each in new_warnings if each not in old_warnings]
 
     def kubernetes_path_translator(self, obj: Definition) -> Callable[[str], str]:
         """Returns a function that converts field paths to those of Kubernetes' internal type."""
@@ -264,15 +266,15 @@ def _validate_version(
         _validate_scale(errors, version.subresources.scale, f"{path}.subresources.scale")
     for item_path, column in with_paths(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
         check_not_empty(errors, f"{item_path}.name", column.name)
-        types = f"must be one of {','.join(_COLUMN_TYPES)}"
-        formats = f"must be one of {','.join(_COLUMN_FORMATS)}"
+        type_error = f"must be one of {','.join(_COLUMN_TYPES)}"
+        format_error = f"must be one of {','.join(_COLUMN_FORMATS)}"
         if (
-            check_not_empty(errors, f"{item_path}.type", column.type, types)
+            check_not_empty(errors, f"{item_path}.type", column.type, type_error)
             and column.type not in _COLUMN_TYPES
         ):
-            errors.invalid(f"{item_path}.type", column.type, types)
+            errors.invalid(f"{item_path}.type", column.type, type_error)
         if column.format and column.format not in _COLUMN_FORMATS:
-            errors.invalid(f"{item_path}.format", column.format, formats)
+            errors.invalid(f"{item_path}.format", column.format, format_error)
         if check_not_empty(
             errors, f"{item_path}.jsonPath", column.jsonPath
         ) and not column.jsonPath.startswith("."):

@@ -57,7 +57,7 @@ def _is_controlled_by(pod: core.Pod, workload: ApiObject) -> bool:
 class Workload:
     """A snapshot of a workload that has replicas, such as a ReplicaSet, and of its pods.
 
-    The argument `pods` may include the pods of other controllers, which are ignored.
+    `owner` is the workload's API object. `pods` may include the pods of other controllers, which are ignored.
     """
 
     def __init__(self, owner: "ScalableObject", pods: Iterable[core.Pod]) -> None:
@@ -68,7 +68,7 @@ class Workload:
             pod for pod in pods if pod.status.phase not in FINISHED and _is_controlled_by(pod, owner)
         ]
         active = [pod for pod in self.pods if not pod.metadata.HasField("deletionTimestamp")]
-        # A pod is healthy as for a PodDisruptionBudget: it has left the phase Pending, and is ready.
+        # `is_healthy` is a PodDisruptionBudget's test: the pod is ready, and its phase is not Pending.
         self.ready = [pod for pod in active if is_healthy(pod)]
         # A message about a pod that cannot be scheduled, or "" if there is none.
         self.unschedulable_message: str = next(filter(None, map(_unschedulable_message, active)), "")

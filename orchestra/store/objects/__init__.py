@@ -10,10 +10,10 @@ The package is layered: each row below imports only the rows under it.
     defined_kinds.py       watches the CustomResourceDefinitions
     admission/, watches/   admission plugins, webhooks and policies; watches and the watch cache
     allocators/, lists/    cluster IPs and node ports; selectors and pagination
-    the other modules      write options, user identities, the stored encoding, and access to the store
+    the other modules      write options, user identities, the stored encoding, and key-value store access
 
-A list returns an `ObjectPage`, or an `EncodedPage` if its objects are not decoded. An `ObjectWatch` delivers
-its events in batches (`ObjectBatch`). The events of one transaction are never split between two batches.
+`ObjectStore` lists objects in an `ObjectPage`, or without decoding them in an `EncodedPage`. An `ObjectWatch`
+delivers its events in batches (`ObjectBatch`). One transaction's events are never split between two batches.
 """
 
 from orchestra.store.objects.lists.lister import EncodedPage, ObjectPage

@@ -86,10 +86,13 @@ def registry_sources(
     from orchestra.images.distribution.registries import ImageSource, load_registries
 
     async def sources_at(place: ImageSource) -> AsyncGenerator[PullSource, None]:
-        def source(login: Login | None, secret: str = "") -> PullSource:
-            endpoints = [replace(each, login=login) for each in place.endpoints]
-            return PullSource(reference, place.repository, endpoints, secret)
+        """Yields the sources for one mirror or registry (`place`)."""
 
+        def source(login: Login | None, secret_digest: str = "") -> PullSource:
+            endpoints = [replace(each, login=login) for each in place.endpoints]
+            return PullSource(reference, place.repository, endpoints, secret_digest)
+
+        # For each login, the digest of the pull secret that it comes from, or "".
         logins: dict[Login, str] = {}
         for digest, text in secrets.items():
             try:
@@ -99,8 +102,8 @@ def registry_sources(
         # The node's own login for this host, from the registries file.
         if place.endpoints[0].login:
             logins[place.endpoints[0].login] = ""
-        for login, secret in logins.items():
-            yield source(login, secret)
+        for login, secret_digest in logins.items():
+            yield source(login, secret_digest)
         # Saved logins are those of Docker's config.json and credential helpers. This may run such a helper,
         # so it happens only after the logins above have failed.
         for login in dict.fromkeys(await saved_logins(place.host, place.repository, problems.append)):

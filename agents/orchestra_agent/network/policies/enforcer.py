@@ -42,7 +42,7 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 log = get_logger("agent.policies")
 
-# The shortest and the longest pause before a failed transaction is retried.
+# The shortest and the longest pause before a failed write of the table is retried.
 _RETRY_MS: Final = (200, 30_000)
 # The table outlasts the node's last policy by this time, because creating it again would delay a pod's start.
 _UNUSED_S: Final = 60.0
@@ -62,7 +62,7 @@ _REPAIR_PAUSE_S = 0.02
 
 
 class Enforcer:
-    """The policies of one node. One transaction runs at a time, with all changes since the previous one.
+    """Enforces one node's policies. It runs one nftables transaction at a time, with all pending changes.
 
     `inherited` names the tables from before the agent's restart. They may be newer than the policies on disk,
     so they stay in force until a master has sent the current policies. `save(encode)` writes the bytes that
@@ -102,7 +102,7 @@ class Enforcer:
         # could forbid an open connection.
         self._has_changes = True
         self._may_narrow = True
-        # Whether the kernel may have replaced or unneeded tables of this node, which `sync` then deletes.
+        # Whether the kernel may still have obsolete tables of this enforcer, which `sync` then deletes.
         self._has_old_tables = False
         # Whether another program has changed the table.
         self._was_modified = False
@@ -110,7 +110,7 @@ class Enforcer:
         self._needs_check = False
         # Processes the nftables notifications that have arrived, without waiting for the event loop to do so.
         self._read_notifications: Callable[[], None] = lambda: None
-        # Held during each use of `_sets`, and each change of the model, both of which happen in threads.
+        # Held while a thread uses `_sets` or changes the model.
         self._working = asyncio.Lock()
         # Each of these events gives work to one of the tasks in `run`: `_sync_loop`,
         # `_end_forbidden_connections`, `_save_groups` and `_report_drops`.
@@ -151,6 +151,7 @@ class Enforcer:
         had_number = self.pods.has_number(pod.metadata.uid)
         affects_table = self.pods.set_pod(pod, number)
         if affects_table and (had_number or number is not None):
+            # A pod that had no address until now has no connections that the change could forbid.
             self._schedule_update(may_narrow=had_number)
 
     def remove_pod(self, uid: str) -> None:
@@ -163,7 +164,7 @@ class Enforcer:
         """Schedules a `sync`.
 
         `may_narrow` is False for a change that concerns only a pod that is starting or has ended, because
-        that pod has no connections to end.
+        that pod has no open connections.
         """
         self._has_changes = True
         self._may_narrow |= may_narrow
@@ -252,18 +253,18 @@ class Enforcer:
         self._has_old_tables = True
         if not self._is_needed():
             return
-        new = TableInstaller(layout, sets)
-        await in_thread(new.create)
+        new_table = TableInstaller(layout, sets)
+        await in_thread(new_table.create)
         # Consume the notifications from the nft program that has just created the table. They would look like
         # another program's change.
         self._read_notifications()
-        self._installer = new
+        self._installer = new_table
         self._was_modified = False
         try:
-            await self._update(new, everything=True)
+            await self._update(new_table, everything=True)
         except OSError:
             with contextlib.suppress(OSError):
-                await in_thread(sets.delete_tables, [new.name])
+                await in_thread(sets.delete_tables, [new_table.name])
             raise
 
     def _is_needed(self) -> bool:
@@ -362,6 +363,7 @@ class Enforcer:
         self._wake.set()
 
     def _is_damaged(self) -> bool:
+        """Whether another program has changed or deleted a table that enforcement depends on."""
         names = self._active_tables()
         needs_check = self._needs_check
         self._needs_check = False

@@ -11,7 +11,7 @@ A container has three sets of resources, which differ only while a resize is pen
 A `PodState` is the node's record of one pod. It has a `ContainerState` for each container, which holds the
 allocated and applied resources. `ContainerState.plan.name` is the container's name.
 
-Source: Kubernetes' KEP 1287 and pkg/kubelet/allocation.
+Source: Kubernetes' KEP 1287 (in-place update of pod resources) and pkg/kubelet/allocation.
 """
 
 import json
@@ -176,15 +176,15 @@ def needs_restart(container: core.Container, before: Amounts, after: Amounts) ->
 def looser_limits(before: ResourceLimits, after: ResourceLimits) -> ResourceLimits:
     """Returns the higher of each old and new limit, for the pod's cgroup while its containers are resized."""
 
-    def larger(left: int, right: int) -> int:
+    def looser(left: int, right: int) -> int:
         # 0 means unlimited.
         return max(left, right) if left and right else 0
 
     return ResourceLimits(
         cpu_request=max(before.cpu_request, after.cpu_request),
-        cpu_limit=larger(before.cpu_limit, after.cpu_limit),
-        memory=larger(before.memory, after.memory),
-        pids=larger(before.pids, after.pids),
+        cpu_limit=looser(before.cpu_limit, after.cpu_limit),
+        memory=looser(before.memory, after.memory),
+        pids=looser(before.pids, after.pids),
     )
 
 

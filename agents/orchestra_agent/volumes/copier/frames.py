@@ -4,7 +4,7 @@ They exchange `Frame` messages of trees_v1.proto over a pair of byte streams. Ea
 length, as four bytes in big-endian order. A frame with the field `end` ends one side's turn to send.
 
 First the receiver lists what it already has, with one `Entry` for each path. Then the sender sends the
-differences and an `end` with its checksum of the files, and the receiver answers with its own checksum.
+differences, and its checksum of the files as the value of `end`. The receiver answers with its own checksum.
 """
 
 import stat
@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.trees_v1_pb2 import Entry, Frame
 
-# The largest frame. An Entry has a hash of each block of its file, and reaches this size at a 2.6 TiB file.
+# The largest frame. An Entry has a hash of each block of its file, so that of a 2.6 TiB file is this large.
 FRAME_BYTES_MAX: Final = 1 << 30
 
 

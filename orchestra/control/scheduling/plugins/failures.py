@@ -24,7 +24,7 @@ class RecentFailures:
         `candidates` has the pod, and the nodes that have passed the scheduler's filters for it.
         """
         view = candidates.view
-        # `shape` describes the pod that is being scheduled.
+        # `shape` has the fields of the pod that affect scheduling.
         pod_owner = candidates.shape.owner
         failed = view.failures.get(pod_owner)
         return {-MAX_SCORE: union(view.nodes[n].bit for n in failed if n in view.nodes)} if failed else {}

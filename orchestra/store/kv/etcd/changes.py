@@ -31,8 +31,8 @@ class ChangeStream:
     """The events of all keys from `next_revision` on, for one reader.
 
     A broken gRPC call is resumed without gaps or duplicates, at another etcd member if there is one.
-    Cancelling a read loses no event. It buffers at most one incomplete revision and one response of etcd. A
-    response has about 1.5 MiB of new values, plus the previous value (`prev_kv`) of each changed key.
+    Cancelling a read loses no event. The stream buffers at most one incomplete revision and one response of
+    etcd. A response has up to about 1.5 MiB of new values, plus the previous value (`prev_kv`) of each key.
 
     on_header: called with the header of each response.
     """
@@ -186,7 +186,7 @@ class ChangeStream:
         self._incomplete = []
 
     def restart(self) -> None:
-        """Resumes the stream at another member, if there is one."""
+        """Drops the gRPC call, for example a stalled one. Reading resumes at another member, if any."""
         if self._endpoint is not None:
             self._connection.failed(self._endpoint)
         self._cancel_call()

@@ -1,4 +1,4 @@
-"""Starts an image's program as PID 1 in a pod with `hostUsers: false`, which takes two processes.
+"""Starts an image's program as PID 1 in a pod with `hostUsers: false`.
 
 The pod's user namespace has to own the container's PID namespace, or root in the container could neither
 mount /proc nor join that PID namespace. So PID 1 is forked inside the user namespace, where it is not root on
@@ -32,26 +32,26 @@ _NO_MOUNT_NAMESPACE = -1
 
 def start(
     users: UserNamespace,
-    groups: cgroups.Cgroups,
+    control_groups: cgroups.Cgroups,
     pid_namespaces: PidNamespaces,
     config: ProcessConfig,
     streams: tuple[int, int, int],
     run: Callable[[ProcessConfig, int, UserNamespace | None], None],
 ) -> int:
-    """Starts both processes, and returns the pid of PID 1. Raises: OSError.
+    """Starts PID 1 and the second process, and returns the host's pid of PID 1. Raises: OSError.
 
     `streams` has the file descriptors of stdin, stdout and stderr, or -1 for none.
     `run(config, mount_namespace, users)` is called in a forked process, and never returns. It joins the mount
     namespace, enters the user namespace `users` unless that is None, and executes the container's program.
     """
-    # PID 1 waits on the first socket for the mount namespace that the second process builds.
+    # The second process sends its mount namespace on `building`, and PID 1 receives it on `waiting`.
     waiting, building = socket.socketpair()
     # The files, such as cgroup.procs, to which the child of the last `fork()` must write to join its cgroups.
     cgroup_files: list[str] = []
 
     def fork() -> int:
         """Forks a child for the container's cgroup. Returns its pid, or 0 in the child."""
-        pid, cgroup_files[:] = groups.fork(cgroups.group_of(config["container"]))
+        pid, cgroup_files[:] = control_groups.fork(cgroups.group_of(config["container"]))
         return pid
 
     def enter() -> None:

@@ -55,11 +55,11 @@ def plan_dependent(observed: DependentObserved) -> DependentPlan:
     for reference in metadata.ownerReferences:
         state = observed.owners.get(reference.uid, OwnerState.PRESENT)
         by_state[state].add(reference.uid)
-    gone = by_state[OwnerState.ABSENT] | by_state[OwnerState.WAITING]
-    if not gone:
+    absent_or_waiting = by_state[OwnerState.ABSENT] | by_state[OwnerState.WAITING]
+    if not absent_or_waiting:
         return DependentPlan()
     if by_state[OwnerState.PRESENT]:
-        return DependentPlan(remove_owners=frozenset(gone))
+        return DependentPlan(remove_owners=frozenset(absent_or_waiting))
     # An owner that waits for this object must also wait for the object's own dependents.
     if by_state[OwnerState.WAITING] and observed.has_dependents:
         return DependentPlan(delete="Foreground")
@@ -137,6 +137,7 @@ def plan_owner(
     )
     # Skip the dependents whose own foreground deletion has begun: nothing is left to do but to wait for them.
     queue = tuple(dependent for dependent in dependents if not is_deleted_in_foreground(dependent))
+    # In a cycle, the objects would wait for each other forever, so this one does not wait.
     if blocking and not in_cycle(obj, dependents_of):
         return OwnerPlan(queue=queue)
     return OwnerPlan(queue=queue, finish=FINALIZER_FOREGROUND)

@@ -65,9 +65,10 @@ class _ResourceMatcher:
         self.selectors = MatchSelectors(match)
 
     def matching_form(self, attributes: Attributes) -> Resource | None:
-        """Returns the form in which the rules match a request, or None. Without rules, all requests match.
+        """Returns the form in which the rules match a request, or None if they do not match it.
 
-        With the matchPolicy Equivalent, that may be another form of the kind than the client has used.
+        Without resourceRules, every request matches unless it is excluded. With the matchPolicy Equivalent,
+        the result may be another form of the kind than the client has used.
         """
         if self._excluded and matching_form(self._excluded, self._is_equivalent, attributes):
             return None
@@ -103,7 +104,7 @@ class BoundPolicy:
 
 
 def bound_policies(snapshot: ConfigurationSnapshot) -> list[BoundPolicy]:
-    """Returns the policies that have at least one binding. The others have no effect."""
+    """Returns those of the stored policies in `snapshot` that have a binding. The others have no effect."""
     bindings = defaultdict(list)
     for binding in snapshot.objects_of(VALIDATING_ADMISSION_POLICY_BINDING):
         bindings[binding.spec.policyName].append(binding)
