@@ -51,6 +51,7 @@ log = get_logger("agent.images")
 _LINGER_S: Final = 60.0
 # New images are synced to the disk after this delay, so that their pods start first.
 _SYNC_DELAY_S: Final = 2.0
+# How long a pull waits for the list of peers, before it goes on without them.
 _PEERS_TIMEOUT_S: Final = 1.0
 
 
@@ -125,8 +126,8 @@ class NodeImages:
         """Loads the images that are on disk. Raises: OSError.
 
         `id_maps` are the uid and gid maps of a rootless node agent. Images that were unpacked with other maps
-        have the wrong file owners, and are discarded. Pass None to skip this check: if the agent is root, or
-        if running containers may still use the images.
+        have the wrong file owners, and are discarded. None skips this check, which is right if the agent is
+        root, or if running containers may still use the images.
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
@@ -170,7 +171,7 @@ class NodeImages:
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
         problem = "is not present"
-        # `record.secrets` has the digests of the accepted pull secrets, or "" if the image is public.
+        # `record.secrets` lists the digests of the accepted pull secrets. An entry "" means none is needed.
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
             record = None
             problem = "was pulled with a secret that this pod lacks, and cannot be used"
@@ -308,7 +309,8 @@ class NodeImages:
             except NoSpaceForImage:
                 if not await self._free_disk_space():
                     raise
-            # The local image of this name may have been removed to make room. If not, protect it again.
+            # `_try_pull` has emptied `pull.parts`, so the local image of this name may have been removed to
+            # make room. If it is still there, protect it from removal again.
             if local := self._records.get(pull.local_id):
                 pull.parts.append(local.folder.name)
             else:
@@ -372,8 +374,9 @@ class NodeImages:
         digest of the pull secret that was accepted (`secret`).
 
         If `present` is given or `only_pushed_folders` is set, the puller asks only the masters' registry.
-        The first message then has no `id` if that registry lacks a suitable image. If the masters could not
-        be reached, the message may have the error under the key `unanswered`.
+        The first message then has no `id` if that registry lacks the image. With `only_pushed_folders`, it
+        also has none if the image is not a pushed folder, or if asking the masters has failed. In the last
+        case, the key `unanswered` has the error.
         """
         try:
             found = await job.receive()

@@ -79,8 +79,7 @@ class NetworkServers:
         self._dns: DnsServer | None = None
         # The port on which the DNS server listens, by protocol number.
         self._dns_ports: dict[int, int] = {}
-        # Only for a rootless agent: the file descriptors of the DNS sockets, by the address they are bound
-        # to.
+        # Only for a rootless agent: the file descriptors of the DNS sockets, by their bound address.
         self._rootless_dns_sockets: dict[str, list[int]] = {}
         self._announcer: Announcer | None = None
         self._has_load_balancer = asyncio.Event()
@@ -129,11 +128,11 @@ class NetworkServers:
         self._update_dns_frontends()
 
     def _update_dns_frontends(self) -> None:
-        """Has the nftables rules call `_dns_frontends` again, and replace its earlier result."""
+        """Replaces the DNS server's frontends in the nftables rules. DNS_SERVER is their key there."""
         self._rules.set_extra_frontends(name=DNS_SERVER, provider=self._dns_frontends)
 
     async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
-        """Returns duplicates of the DNS server's UDP and TCP sockets, which stay open elsewhere.
+        """Returns duplicates of the DNS server's UDP and TCP sockets. The originals stay open.
 
         Normally the spawner, the separate process that starts containers, holds them open. So queries are
         queued in the sockets, and not lost, while the agent restarts.
@@ -157,6 +156,7 @@ class NetworkServers:
             self._announcer.set_can_serve(can_serve)
 
     def _is_healthy(self) -> bool:
+        """Whether the Services' healthCheckNodePorts, which the announcer serves, may report success."""
         # `error` is why the last update of the nftables rules failed, or "".
         return self._can_serve and not self._rules.error
 

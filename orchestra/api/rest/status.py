@@ -40,6 +40,7 @@ _CODES: Final = {
     "ServiceUnavailable": 503,
     "Timeout": 504,
 }
+# A Status lists at most this many causes, and each of its texts is truncated to this length.
 _CAUSES_MAX: Final = 200
 _TEXT_CHARS_MAX: Final = 64 << 10
 

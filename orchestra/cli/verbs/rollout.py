@@ -4,8 +4,8 @@ Beyond kubectl, `rollout status` also prints the progress of image pulls, and ex
 scheduled or are not ready.
 
 A `Session` is one run of a command: its arguments, its flags (`options`) and its API client. A
-`RevisionedObject` is a workload of one of the three kinds, and `target_of` returns its kind, namespace and
-name. `ChangePrinter` prints lines such as "deployment.apps/web paused", and has the value of --dry-run.
+`RevisionedObject` is a workload of one of the three kinds. `target_of(obj)` is (kind, namespace, name).
+`ChangePrinter` prints lines such as "deployment.apps/web paused", and has the value of --dry-run.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ async def _find_workloads(
 ) -> "FoundObjects[RevisionedObject]":
     """Fetches the named workloads. Raises OrchestraError if one is of none of these kinds.
 
-    Missing objects and invalid manifests are raised only when the caller calls the result's `raise_failures`.
+    The result stores the errors for missing objects and invalid manifests. `raise_failures` raises them.
     """
     if not session.arguments and not session.options.filename:
         raise UsageError("required resource not specified")
@@ -77,8 +77,8 @@ async def _status(session: Session) -> int:
         raise OrchestraError("no resources found")
     # The workload that is being waited for, which the error after a timeout explains.
     current = found.objects[0]
-    # `hints.print_scheduling_hints` adds to this set when it prints why pods cannot be scheduled. If the set
-    # is not empty, the final error omits that explanation.
+    # The scheduler's messages about unschedulable pods for which a hint has been printed. If there are any,
+    # the final error omits the hint.
     explained: set[str] = set()
     try:
         async with asyncio.timeout(session.options.timeout or None):
@@ -114,10 +114,10 @@ async def _follow_rollout(session: Session, obj: "RevisionedObject", explained: 
     status, done = await _print_status(session, obj, last_line="")
     if done or not session.options.watch:
         return
-    labels = str(selector_from(obj.spec.selector))
-    # `session.warn` prints a line on standard error.
+    selector = str(selector_from(obj.spec.selector))
+    # Both the progress and the failures of image pulls go to standard error, through `session.warn`.
     pull_progress = PullReporter(show=session.warn, failed=session.warn).watch(
-        session.client, obj.metadata.namespace, labels
+        session.client, obj.metadata.namespace, selector
     )
     # These run together until one of them ends, which cancels the others.
     await first_of(

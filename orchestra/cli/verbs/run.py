@@ -140,8 +140,8 @@ COMMANDS = (
             Flag("tty", "Give the container a terminal.", "t", type="bool"),
             Flag(
                 "port",
-                "The containerPort. The node may assign another port number, so the program should listen on "
-                "the port in the environment variable PORT, which Orchestra sets.",
+                "The containerPort. A node whose pods have no IP addresses may assign another port, so the "
+                "program should listen on the port in the environment variable PORT, which Orchestra sets.",
             ),
             Flag(
                 "restart",

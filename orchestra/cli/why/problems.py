@@ -1,4 +1,4 @@
-"""Collects the problems of the cluster's workloads and network endpoints for `orchestra doctor`.
+"""Collects the problems of the cluster's workloads, Ingresses, Gateways and Services for `orchestra doctor`.
 
 `orchestra doctor` checks this machine and the cluster, and prints *findings*: faults, each with a `remedy`
 that says what to do. In its messages, an "application" is a top-level workload, such as a Deployment, or a
@@ -33,7 +33,7 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
     try:
         summary = await session.client.summary(problems=_PROBLEMS_MAX)
     except (Unavailable, DeadlineExceeded) as error:
-        # A change of the leader must not hide the doctor's other findings.
+        # This happens during a leader election, for example. The doctor still prints its other findings.
         on_skipped(f"applications and sites ({error.message})")
         return []
     # `hidden` has the resources that RBAC forbids the user to list. Try again within the user's namespace.
@@ -64,6 +64,7 @@ async def _finding(session: Session, problem: pb.Problem, *, is_explained: bool)
     if problem.remedy:
         remedy = problem.remedy[:1].lower() + problem.remedy[1:].removesuffix(".")
         if remedy.endswith("`") and session.cluster_flags:
+            # The remedy ends with a command in backticks. Append the flags to that command.
             remedy = f"{remedy[:-1]} {shlex.join(session.cluster_flags)}`"
     details: list[str] = []
     if is_explained:

@@ -6,7 +6,7 @@ These modules read API objects through informers, and write them to the control 
     scheduler    takes pods from that queue, and runs the scheduling cycle
     binding      writes the chosen node to the pod
     preemptor    evicts pods of a lower priority
-    rebalancer   evicts a pod if a new one would be scheduled to a better node, like Kubernetes' descheduler
+    rebalancer   evicts a pod if its replacement would get a better node, like Kubernetes' descheduler
 
 The subpackages do no I/O, so the command line and the node autoscaler also use them to simulate scheduling:
 

@@ -54,7 +54,7 @@ class WatchedApp(NamedTuple):
     name: str
     # Paths in the folder that are watched even if a build excludes such files by default, as it does .env.
     include: Sequence[str]
-    # The port on which it listens. Orchestra tells a container its first port in the variable $PORT.
+    # Its containerPort. Orchestra sets the environment variable PORT to the port on which it must listen.
     port: int
 
 
@@ -108,7 +108,7 @@ class WatchedFolder:
         # The last line that was printed about the newest version's state.
         self._state = ""
         # The tasks that print pods' logs, by the pod's name and its restart count.
-        self._outputs: dict[tuple[str, int], asyncio.Task[None]] = {}
+        self._log_tasks: dict[tuple[str, int], asyncio.Task[None]] = {}
 
     async def run(self, ingresses: LocalhostIngresses | None = None) -> None:
         """Runs until it is cancelled. With `ingresses`, it also creates an Ingress for http://NAME.localhost.
@@ -132,15 +132,15 @@ class WatchedFolder:
                 watch_objects_until(self._client, POD, _NAMESPACE, self._report, seconds=None),
             )
         finally:
-            for task in self._outputs.values():
+            for task in self._log_tasks.values():
                 task.cancel()
-            if self._outputs:
-                await asyncio.wait(self._outputs.values())
+            if self._log_tasks:
+                await asyncio.wait(self._log_tasks.values())
 
     async def _announce(self, ingresses: LocalhostIngresses | None, service: "core.Service") -> None:
         """Creates the Ingress for NAME.localhost, and prints its URL once that works. It never returns.
 
-        While it gets only warnings instead of a URL, it tries again each time that a pod is ready.
+        If that fails, it prints warnings, and tries again the next time that a pod is seen to be ready.
         """
         printed: list[str] = []
         while ingresses and all(line.startswith("warning") for line in printed):
@@ -163,8 +163,7 @@ class WatchedFolder:
 
         def is_relevant(_: object, name: str) -> bool:
             parts = Path(name).parts[len(self._folder.parts) :]
-            # A build skips files such as .git and editors' temporary files, unless the user has included
-            # them.
+            # A build skips files such as .git and editors' temporary files, unless they are in `included`.
             is_skipped = any(map(IGNORED_BY_DEFAULT.fullmatch, parts))
             return not is_skipped or any(map(Path(name).is_relative_to, included))
 
@@ -193,12 +192,13 @@ class WatchedFolder:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
         # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
+            # The check is whether each node can run the image. `build.warnings` reports those that cannot.
             build = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{build.image.descriptor.digest}"
             if pinned_image == self._image:
                 return
+            # An image name without a host refers to the built-in registry.
             sent = await shipper.send(build.image, Reference(host="", repository=self._name, tag="latest"))
-        # These warn about nodes that cannot run the image.
         for warning in build.warnings:
             self._say(warning)
         self._say(f"{self._name}: {sent}, starting `{shlex.join(build.command)}`")
@@ -256,9 +256,11 @@ class WatchedFolder:
         if state != self._state:
             self._state = state
             self._say(state)
-        self._outputs = {run: task for run, task in self._outputs.items() if run in runs or not task.done()}
-        for run in runs - self._outputs.keys():
-            self._outputs[run] = asyncio.create_task(self._print_output(run[0]))
+        self._log_tasks = {
+            run: task for run, task in self._log_tasks.items() if run in runs or not task.done()
+        }
+        for run in runs - self._log_tasks.keys():
+            self._log_tasks[run] = asyncio.create_task(self._print_output(run[0]))
         return False
 
     async def _print_output(self, pod: str) -> None:

@@ -41,7 +41,7 @@ _REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "azureDisk": ("diskName", "diskURI"),
     "vsphereVolume": ("volumePath",),
 }
-# The same for the types whose required fields were first checked after Orchestra 0.4.0. See `ran_in_0_4`.
+# The required fields that Orchestra 0.4.0 did not check yet.
 _NEWLY_REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "cephfs": ("monitors",),
     "rbd": ("monitors", "image"),
@@ -74,9 +74,9 @@ def validate_source(
 ) -> str:
     """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
 
-    `ran_in_0_4` makes the checks that were added after Orchestra 0.4.0 report lenient errors, so that a
-    manifest that worked in that release can still be applied. Callers set it for a PersistentVolume, and for
-    a pod's volume that no container mounts.
+    `ran_in_0_4` says that Orchestra 0.4.0 could run a manifest with this volume even if the volume fails the
+    checks that were added later. Those checks then report lenient errors. It is true for a PersistentVolume,
+    and for a pod's volume that no container mounts.
     """
     sources = [(field.name, source) for field, source in volume_source.ListFields()]
     if not sources:
@@ -219,6 +219,7 @@ def _validate_referenced_namespace(errors: FieldErrors, source: Message, path: s
         if field.name == "endpointsNamespace":
             errors.check(f"{path}.{field.name}", value, names.dns_label)
         elif field.name == "secretNamespace":
+            # The field is optional, but may not be set to "".
             errors.require_fields(path, source, field.name)
 
 

@@ -40,7 +40,7 @@ PODS_MAX: Final = 1021
 class KernelNames:
     """The names of one node's devices and tables, which differ between nodes that share a kernel."""
 
-    # A random number that identifies the node. It is stored in the agent's data directory.
+    # A random number that is stored in the agent's data directory. The node's id is a hash of it.
     tag: int
 
     @cached_property
@@ -50,7 +50,7 @@ class KernelNames:
 
     @property
     def table(self) -> str:
-        """The name of the node's nftables table, which is the same in each IP family."""
+        """The name of the node's nftables table. The IPv4 and the IPv6 table have the same name."""
         return f"orchestra-{self._id}"
 
     @property

@@ -5,11 +5,13 @@ serves Services at addresses in this block. Several agents may run on one machin
 by binding an abstract Unix socket, which the kernel releases when the process ends. LOOPBACK_BLOCKS is the
 range of the possible numbers.
 
-A program cannot bind 0.0.0.0:PORT while a proxy listens on 127.x.y.z:PORT. So before a pod that needs one
-particular port of the node starts, its agent connects to the Unix sockets of all agents on the machine,
-including its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. Each agent closes
-all of its proxy's listeners with that port and protocol, and then closes the connection. HOST is the address
-at which the pod will be reachable: the hostIP of the container's port, or else the node's IP address.
+A program cannot bind 0.0.0.0:PORT while a proxy listens on 127.x.y.z:PORT. So before a pod with a fixed port
+(such as a hostPort) starts, its agent connects to the Unix sockets of all agents on the machine, including
+its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. Each agent closes all of its
+proxy's listeners with that port and protocol, and then closes the connection.
+
+HOST is the hostIP of the container's port, or else the node's IP address. The receiving agent tries to bind
+HOST:PORT periodically. Once that fails with EADDRINUSE, the pod has the port, and the proxy may listen again.
 """
 
 import asyncio

@@ -5,9 +5,8 @@ node then keeps new connections waiting, and its "waker" asks the master (the le
 to scale the workload up again. Before the master scales a workload down, it asks the waker for the Service's
 "idle time", which is how long the Service has had no traffic on this node.
 
-`daemon/parts.py` creates the loader. This is the only module of the package that an agent without such a
-Service imports. The `catalog` has the Services that the node knows, and the `outbox` queues messages for the
-master.
+`daemon/parts.py` creates the loader. Until there is such a Service, the agent imports no other module of this
+package. The `catalog` has the Services that the node knows, and the `outbox` queues messages for the master.
 """
 
 import asyncio
@@ -43,10 +42,11 @@ class ScaleToZeroLoader:
         return ServiceWaker(self._catalog, self._outbox)
 
     def install_packet_holder(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
-        """Creates a PacketHolder for `kernel` as soon as a Service can scale to zero.
+        """Sets `kernel.holder` to a new PacketHolder as soon as a Service can scale to zero.
 
-        `kernel` writes the nftables rules of Services. The PacketHolder keeps a connection's first packets in
-        a netfilter queue until the Service has an endpoint. `record` records a Kubernetes Event.
+        The PacketHolder keeps a connection's first packets in a netfilter queue until the Service has an
+        endpoint. `kernel` writes the nftables rules of Services, and after each update tells its `holder` to
+        release the packets that can now be delivered. `record` records a Kubernetes Event.
         """
 
         def changed(key: ServiceKey) -> None:

@@ -1,14 +1,14 @@
 """The Access gRPC service, for administrators: join tokens, users, revocation, and the cluster's keys.
 
-Any master (control-plane server) serves it. `protos/orchestra/pb/access_v1.proto` documents the calls, and
+Every master (control-plane server) serves it. `protos/orchestra/pb/access_v1.proto` documents the calls, and
 `trust_v1.proto` the stored records. The terms:
 
-- The `Trust` record has the cluster's certificate authorities, the masters' public keys, and the stage. Its
-  `encrypted` lists the resources that are encrypted at rest in addition to Secrets.
-- The `Keyring` has the private keys: those of the authorities, and those that encrypt Secrets. To *publish*
-  it is to give it a new version, and to encrypt a copy for each master.
 - The *stage* is the progress of a cluster from OPEN (no TLS, no authentication) through PREPARING (masters
   get keys) and MOVING (nodes get certificates, Secrets are encrypted) to SECURE.
+- The `Trust` record has the cluster's certificate authorities, the masters' public keys, and the stage. Its
+  `encrypted` lists further resources that are encrypted at rest. Below, "Secrets" includes their objects.
+- The `Keyring` has the private keys: those of the authorities, and those that encrypt Secrets. To *publish*
+  it is to give it a new version, and to encrypt a copy for each master.
 - A *join string* lets a new machine in. It has a join token, the public key of the authority, and the
   masters' addresses. The token is a MASTER_TOKEN for a master, or an AGENT_TOKEN for a node's daemon.
 - A master, a node or a Secret is *behind* if it does not use the newest stage or keys yet.
@@ -43,7 +43,7 @@ from orchestra.store.objects import ObjectStore
 
 # The method `Secure` encrypts up to this many leftover Secrets before it responds. If there are more, it
 # leaves them all to a background task of the leader.
-_MISSED_SECRETS_MAX = 256
+_LEFTOVER_SECRETS_MAX = 256
 _NEXT_STAGE = {OPEN: PREPARING, PREPARING: MOVING, MOVING: SECURE}
 
 
@@ -121,26 +121,26 @@ class AccessService:
 
     async def Revoke(self, request: pb.RevokeRequest, context: Context) -> pb.Credentials:
         await self._credential_cache.wait_ready()
-        holder = request.WhichOneof("holder")
+        target_type = request.WhichOneof("holder")
         revoke = self._credentials.revoke
-        if holder is None:
+        if target_type is None:
             raise BadRequest("the request names no token, user, node or master")
-        name = getattr(request, holder)
-        if holder == "master":
+        name = getattr(request, target_type)
+        if target_type == "master":
             await self._revoke_master(name)
             # Revoking a master also revokes every join token of the cluster. JOIN_TOKENS are their two types.
             return pb.Credentials(
                 items=map(_without_token_hash, await revoke(lambda each: each.type in JOIN_TOKENS))
             )
-        if holder == "token":
+        if target_type == "token":
             revoked = await revoke(lambda each: each.type in JOIN_TOKENS and each.id == name)
         else:
-            type_ = Credential.USER if holder == "user" else Credential.NODE
+            type_ = Credential.USER if target_type == "user" else Credential.NODE
             revoked = await revoke(lambda each: (each.type, each.name) == (type_, name))
         if not revoked:
-            listing = "get nodes" if holder == "node" else f"{holder} list"
+            listing = "get nodes" if target_type == "node" else f"{target_type} list"
             raise NotFound(
-                f'{holder} "{name}" has no credentials to revoke: see `orchestra {listing}`', name=name
+                f'{target_type} "{name}" has no credentials to revoke: see `orchestra {listing}`', name=name
             )
         return pb.Credentials(items=map(_without_token_hash, revoked))
 
@@ -207,10 +207,13 @@ class AccessService:
         )
 
     async def Secure(self, request: pb.SecureRequest, context: Context) -> pb.SecurityStatus:
-        """Advances the cluster by one stage, unless a master, a node or a Secret is still behind."""
+        """Advances the cluster by one stage, unless a master, a node or a Secret is still behind.
+
+        With `request.force`, it does not wait for nodes.
+        """
         status = await self.Status(request, context)
         stage = status.stage
-        if stage == MOVING and 0 < status.secrets_behind <= _MISSED_SECRETS_MAX:
+        if stage == MOVING and 0 < status.secrets_behind <= _LEFTOVER_SECRETS_MAX:
             # A Secret can be left over because masters may also serve etcd's API. A client of that API can
             # write one in plain text after the leader's background task has finished.
             await self._secrets.encrypt_all()
@@ -281,7 +284,7 @@ class AccessService:
         key = request.public_key
         # Raises BadRequest for a malformed key.
         load_public_key(key)
-        # `checked_join` validates the name, and logs whether the block raises. It yields the id of the
+        # `checked_join` validates the name, and logs whether the join succeeds. It yields the id of the
         # caller's join token, or "" for an administrator, who needs none.
         with checked_join(self._gate, name, context) as token_id:
             if self._members is not None:

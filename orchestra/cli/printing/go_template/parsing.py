@@ -88,6 +88,7 @@ class Parser:
         return self._next().text if self._peek().text in texts else ""
 
     def _expect(self, text: str = _END.text) -> None:
+        """Consumes the token `text`. By default, checks that the current action has no tokens left."""
         if not self._take(text):
             raise TemplateError(f"expected {text} in place of {self._peek().text:.40}")
 
@@ -130,7 +131,7 @@ class Parser:
         if ending != "else":
             return Action(keyword, offset, pipeline, self._expect_end(body, ending))
         if keyword != "range" and self._peek().text == keyword:
-            # `{{else if ...}}` or `{{else with ...}}`: the nested action consumes the common `{{end}}`.
+            # `{{else if ...}}` or `{{else with ...}}`: one `{{end}}` closes both. The nested one consumes it.
             return Action(keyword, offset, pipeline, body, [self._action(depth + 1, in_loop=in_loop)])
         self._expect()
         return Action(keyword, offset, pipeline, body, self._expect_end(*self._body(depth, in_loop=in_loop)))
@@ -150,11 +151,12 @@ class Parser:
         variables = []
         operator = ""
         # Look ahead for `$a :=`, or in a range for `$a, $b :=`. One of `,`, `:=`, `=` follows each variable.
-        count = 2 if is_range and self._peek().kind == "variable" and self._peek(1).text == "," else 1
-        last_variable_at = 2 * (count - 1)
+        has_two_variables = is_range and self._peek().kind == "variable" and self._peek(1).text == ","
+        variable_count = 2 if has_two_variables else 1
+        last_variable_at = 2 * (variable_count - 1)
         is_variable = self._peek(last_variable_at).kind == "variable"
         if is_variable and self._peek(last_variable_at + 1).text in (":=", "="):
-            for _ in range(count):
+            for _ in range(variable_count):
                 variables.append(self._next().text)
                 operator = self._next().text
         commands = [self._command(depth)]

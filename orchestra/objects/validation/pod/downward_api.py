@@ -2,9 +2,9 @@
 
 Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFieldSelector.
 
-An error in `errors.lenient` is a mistake that Orchestra 0.4.0 accepted. The REST API rejects the object for
-it, as Kubernetes does. Orchestra's own gRPC API stores the object and returns a warning, so that existing
-manifests keep working.
+Errors that are reported through `errors.lenient` are for values that Orchestra 0.4.0 accepted. The REST API
+rejects such an object, as Kubernetes does. Orchestra's own gRPC API stores it and returns a warning, so that
+existing manifests keep working.
 """
 
 import re
@@ -69,13 +69,14 @@ def validate_field_ref(
 def validate_resource_field_ref(errors: FieldErrors, selector: core.ResourceFieldSelector, path: str) -> None:
     """Checks a resourceFieldRef."""
     section, _, name = selector.resource.partition(".")
+    is_extended_resource = "/" in name
     if not selector.resource:
         errors.required(f"{path}.resource")
     elif section not in ("limits", "requests") or not (
-        name in _STANDARD_RESOURCES or name.startswith("hugepages-") or "/" in name
+        name in _STANDARD_RESOURCES or name.startswith("hugepages-") or is_extended_resource
     ):
         errors.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
-    elif "/" in name:
+    elif is_extended_resource:
         errors.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
     # A Quantity message holds its text in `string`. `errors.quantity` parses that, or reports an error and
     # returns None.

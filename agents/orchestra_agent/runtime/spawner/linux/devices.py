@@ -71,7 +71,7 @@ def mount_message_queues(root: str, *, host_ipc: bool) -> None:
 
 
 def node_devices() -> list[str]:
-    """Returns the paths in the node's /dev, except links and the names that each container has anyway."""
+    """Returns the paths in the node's /dev, except symlinks and the entries that every container has."""
     standard_names = {*DEVICES, *_LINKS, *_DIRECTORIES, "console"}
     return [
         entry.path
@@ -110,11 +110,11 @@ def copy_node_devices(root: str, folder: str = "/dev") -> None:
                 os.chmod(target, stat.S_IMODE(status.st_mode))
 
 
-def bind_device(root: str, path: str, name: str) -> None:
-    """Bind-mounts the node's device, or directory of devices, at `path` to the path `name` below `root`."""
-    if os.path.isdir(path):
-        os.makedirs(root + name, exist_ok=True)
+def bind_device(root: str, source: str, target: str) -> None:
+    """Bind-mounts the node's device, or directory of devices, `source` at the path `target` below `root`."""
+    if os.path.isdir(source):
+        os.makedirs(root + target, exist_ok=True)
     else:
-        os.makedirs(os.path.dirname(root + name), exist_ok=True)
-        os.close(os.open(root + name, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
-    syscalls.mount(path, root + name, "", syscalls.MS_BIND | syscalls.MS_REC)
+        os.makedirs(os.path.dirname(root + target), exist_ok=True)
+        os.close(os.open(root + target, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
+    syscalls.mount(source, root + target, "", syscalls.MS_BIND | syscalls.MS_REC)

@@ -6,8 +6,8 @@ requests of the agent (the node daemon, like the kubelet). A process is a contai
 its streams to the agent. The output of any other command is collected from its `output_fd`.
 
 A command's `parent_container` is the id of its container, and is empty for a main process. A process's
-`group` is the name of its container's cgroup. Its `tag` is a number that all processes of that container
-inherit, so that `process_tags` can find them on a node without cgroups.
+`group` is the name of its container's cgroup. Its `tag` is a number that identifies that container on a node
+without cgroups: `process_tags` encodes it in an unused rlimit, which all child processes inherit.
 
 In a container's PID namespace, PID 1 is either the main process (`is_pid_1`) or a "pause process", which is
 there only to be PID 1. `process.kill()` sends SIGKILL to the process, its process group and its pause
@@ -79,7 +79,7 @@ class ProcessSupervisor(StatePart):
         self._poller = poller
         self._agent = agent
         self._forker = forker
-        # Called when the program of a container with its own PID namespace has started.
+        # Called when a container with its own PID namespace has started, to prepare for further starts.
         self._on_start = on_start
         # Called with the pod's uid when a container has ended.
         self._on_end = on_end
@@ -219,10 +219,10 @@ class ProcessSupervisor(StatePart):
 
     def _kill_after_dropped_signals(self) -> None:
         """Kills each PID 1 whose stop signal was dropped, once no other process needs the grace period."""
-        for name, due in list(self._dropped_stop_signals.items()):
-            process = self.processes.get(name)
+        for process_id, due in list(self._dropped_stop_signals.items()):
+            process = self.processes.get(process_id)
             if process is None or process.killed or process.wait_status is not None:
-                del self._dropped_stop_signals[name]
+                del self._dropped_stop_signals[process_id]
             elif due <= time.monotonic() and not self._has_other_active_processes(process):
                 # The exit code then names the stop signal instead of SIGKILL.
                 process.killed_for_stop = True
@@ -249,6 +249,7 @@ class ProcessSupervisor(StatePart):
                     # A container's thread, or an orphan, has made the spawner its tracer by PTRACE_TRACEME.
                     stop_signals.stop_tracing(pid, status)
                 continue
+            # The child may be one of the forker's own helper processes, such as the guard.
             self._forker.reaped(pid)
             process = self._by_pid.pop(pid, None)
             if process is not None and process.pause_pid == pid:
@@ -286,14 +287,14 @@ class ProcessSupervisor(StatePart):
         """Finishes containers and commands whose processes are all gone, and kills what is left of others."""
         if not (self._ending or self._dropped_stop_signals) or self._check_at > time.monotonic():
             return
-        # Each check reads all of /proc, and a process that waits for a broken disk may never end.
+        # Back off, because each check reads all of /proc, and a process stuck on a broken disk may never end.
         self._check_at = time.monotonic() + self._recheck_s
         self._recheck_s = min(self._recheck_s * 2, _RECHECK_MAX_S)
         self._kill_after_dropped_signals()
-        for name in list(self._ending):
-            process = self.processes.get(name)
+        for process_id in list(self._ending):
+            process = self.processes.get(process_id)
             if process is None:
-                self._ending.discard(name)
+                self._ending.discard(process_id)
                 continue
             if process.status_fd >= 0:
                 self._read_status(process)
@@ -433,7 +434,7 @@ class ProcessSupervisor(StatePart):
     def kill(self, process: SpawnedProcess) -> None:
         """Kills all processes of a container. `check_ending` kills any that were missed.
 
-        If `process` is a command, this may kill the whole container that the command runs in.
+        If `process` is a command, this kills the other processes of the container that it runs in too.
         """
         process.killed = True
         process.kill()
