@@ -39,7 +39,7 @@ class LongStepPacer:
 
 
 class FlowAccount:
-    """Tells API Priority and Fairness (APF) which resources the current request uses.
+    """Tells API Priority and Fairness (APF) when the current request waits, or uses time in a thread.
 
     `flow_control.py` implements the methods in a subclass. This base class does nothing, and is used for work
     that APF does not limit.
@@ -76,6 +76,7 @@ async def compute_in_thread(work: Callable[[], T], queue_name: str) -> T:
     key = (asyncio.get_running_loop(), queue_name)
     account = CURRENT_FLOW_ACCOUNT.get()
     async with (
+        # A call first waits for the earlier calls of its flow, so each flow has one call in the shared queue.
         _locks.setdefault((*key, account.caller), asyncio.Lock()),
         _locks.setdefault(key, asyncio.Lock()),
     ):

@@ -30,8 +30,8 @@ def kind_fields(kind: Kind | str) -> dict[str, Any]:
     if isinstance(kind, CustomKind):
         # `served` is the server's description of the kind. Its `resource` is like `widgets.v1.example.com`.
         return {"resource": kind.served.resource}
-    # A custom kind's group always contains a dot, but so do some built-in ones. `kind_named` finds only
-    # built-in kinds, such as `ingresses.networking.k8s.io`.
+    # A custom kind's group always contains a dot, so PLURAL.GROUP has at least two. So do some built-in
+    # names, such as `ingresses.networking.k8s.io`. `kind_named` finds only built-in kinds.
     if isinstance(kind, str) and kind.count(".") > 1 and kind_named(kind) is None:
         return {"resource": kind}
     return {"kind": kind_of_argument(kind).number}

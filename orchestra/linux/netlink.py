@@ -48,9 +48,9 @@ _NOTIFICATION_BYTES: Final = 8192
 # nftables rules always overflow the default buffer, and the kernel then drops further notifications until the
 # socket is read. A large buffer takes memory only for the data that is queued in it.
 _NOTIFICATION_BUFFER_BYTES: Final = 16 << 20
-# Linux has two numbers for SO_RCVTIMEO. This one takes two C longs on every system, whatever its time_t.
+# Linux has an old and a new SO_RCVTIMEO option. The old one takes two C longs, whatever the size of time_t.
 _SO_RCVTIMEO_OLD: Final = 20
-# A read waits for 5 seconds and 0 microseconds.
+# The value for that option: 5 seconds and 0 microseconds.
 _REPLY_TIMEOUT: Final = struct.pack("@ll", 5, 0)
 _SO_SNDBUFFORCE = 32
 _SO_RCVBUFFORCE = 33

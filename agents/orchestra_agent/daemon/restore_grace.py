@@ -132,7 +132,8 @@ class RestoreGracePeriod:
         used_volumes = self._volumes.used_by(uid)
         # `last_known` has the PersistentVolumes whose data is or was on this node's disk, by name.
         has_local_data = not used_volumes.isdisjoint(self._volumes.last_known)
-        # The master may start a replacement for this pod on another node, unless its data is on this node.
+        # A pod that must be unique has to stop, because the master may start a replacement on another node.
+        # That cannot happen if the pod's data is on this node.
         may_stay = not has_host_ports and (has_local_data or not must_be_unique)
         is_serving = not self._serving.isdisjoint((uid, *addresses))
         if may_stay and is_serving and self._seconds_since_restore() < _STOP_OLD_PODS_S:

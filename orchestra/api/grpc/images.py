@@ -90,14 +90,14 @@ class ImagesService:
             # then tells the client that the call had no effect, and can safely be retried.
             is_reconnecting = hub.is_awaiting_new_leader(node)
             raise Unavailable(why, kind="nodes", name=node, not_done=is_reconnecting)
-        # `has_images` says whether the agent's release supports image commands.
-        if not session.has_images:
+        agent_supports_image_commands = session.has_images
+        if not agent_supports_image_commands:
             raise BadRequest(f'the agent of node "{node}" is too old for images (0.3.0): upgrade it')
 
         def open_message(stream_id: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=stream_id, images=command))
 
-        # `description` is what error messages call this stream.
+        # Error messages about this stream call it "the answer".
         stream = open_stream(hub, session, description="answer", make_open_message=open_message)
         async with aclosing(stream) as outputs:
             async for output in outputs:

@@ -1,10 +1,10 @@
 """Decodes the body of a REST request into an object, from JSON, YAML or Kubernetes' protobuf encoding.
 
-`calls.py` and `writing.py` call it, possibly in a thread; it does no I/O. Errors use kube-apiserver's
-wording.
+`calls.py` and `writing.py` call it, possibly in a thread; it does no I/O. Error messages use the wording of
+kube-apiserver.
 
 A tree is a parsed JSON or YAML document. A field warning is the message about one unknown or duplicate field;
-depending on the request's `fieldValidation`, the caller rejects the request, warns or ignores it.
+the request's `fieldValidation` decides whether the caller treats it as an error, as a warning or not at all.
 
 `values_max` limits the number of values in a body (each scalar, list and map is one), which bounds the CPU
 time of a write. `Strategy.values_max` is the default limit. A `BodyType` has the apiVersion and kind that the
@@ -132,8 +132,8 @@ def decode_object(
             media_type, (JSON, YAML, PROTOBUF) if custom_version is None else (JSON, YAML)
         )
     if media_type != PROTOBUF and type_.kind == "CustomResourceDefinition" and custom_version is None:
-        # A small CRD can be huge in memory, because every nested schema is a protobuf message with dozens of
-        # fields. So check the limit again with `count_values`, which also counts unset fields in part.
+        # A small CRD can be huge in memory: every nested schema is a protobuf message with dozens of fields,
+        # which take memory even if unset. `count_values` includes that cost, so check the limit again.
         _check_value_count(type_, obj.SerializeToString(), values_max)
     # To Kubernetes, a field such as `workingDir: ""` is the same as no field.
     clear_zeros(obj)
@@ -141,7 +141,7 @@ def decode_object(
 
 
 def _check_value_count(type_: BodyType, encoded: bytes, values_max: int) -> None:
-    # Skip the counting if the body is too short to exceed the limit: the count is at most twice its bytes.
+    # Skip the counting for a short body, on the estimate that one byte counts as at most two values.
     may_be_over = 2 * len(encoded) > values_max
     if may_be_over and count_values(type_.message.DESCRIPTOR, encoded, values_max) > values_max:
         raise too_many_values(_BODY, values_max)
@@ -159,7 +159,7 @@ def _check_custom_schema(
     original_content = obj.content
     # `adopt` sets the object's apiVersion and kind to those of `version`, in place.
     obj = version.adopt(obj)
-    # `normalize` prunes and defaults `content`, and sets `schemaHash` to the hash of the schema that it used.
+    # `normalize` prunes and defaults `content`, and sets `schemaHash` so that this is not repeated later.
     problems = version.normalize(obj)
     if problems:
         # Undo `normalize`, because this server's cached schema may be outdated. The store prunes the object

@@ -65,8 +65,8 @@ def without_hidden_annotations(user_agent: str, kind: Kind, encoded: bytes) -> b
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 
     obj: ApiObject = kind.message.FromString(encoded)
-    # `hidden_from` returns the `keys` that the object has, except those that a user has set on purpose. Those
-    # are the ones that metadata.managedFields lists under Terraform's manager, or under any Apply operation.
+    # `hidden_from` returns the `keys` that the object has, except those that a user has set. A user has set a
+    # key if metadata.managedFields lists it under Terraform's manager, or under any Apply operation.
     for key in hidden_from(_FIELD_MANAGER, keys, obj):
         del obj.metadata.annotations[key]
     filtered: bytes = obj.SerializeToString()

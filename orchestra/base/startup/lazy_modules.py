@@ -37,7 +37,7 @@ def defer_aiohttp_client() -> None:
     spec = None if "aiohttp" in sys.modules else find_spec("aiohttp")
     if spec is None or spec.origin is None:
         return
-    # This is the only name that the server's modules take from `__init__.py`.
+    # `__version__` is the only name that the server's modules take from `__init__.py`.
     with open(spec.origin, "rb") as file:
         version = re.match(rb'__version__ = "(.+)"', file.readline())
     if version is not None:

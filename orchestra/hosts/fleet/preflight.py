@@ -4,7 +4,7 @@
 between the hosts with real packets. Most of the evaluation is in `orchestra.hosts.doctor`, which `orchestra
 doctor` uses too. The results are "findings": a problem with its remedy. A host's "roles" are "master"
 (control plane) and "agent" (node). The "inventory" is the user's file that lists the hosts. A
-`MachinePurpose` has a host's roles and their flags, and so determines the ports and folders that it needs.
+`MachinePurpose` has a host's roles and their command-line flags, which determine its ports and folders.
 
 A "path" (`ProbePath`) is one connection to test: from a `source` host to a `port` of a `target` host. A
 `RolePort` is the protocol and number of a port on which a role listens. A master serves the API at
@@ -189,7 +189,7 @@ class _PortTest:
         return outcome == "lost" or (outcome == "refused" and self._has_listener(path))
 
     async def _listen(self, index: int) -> None:
-        # The ports of an installed role are left out, because that role's daemon may bind them at any moment.
+        # This omits the ports of roles that are installed already, whose daemons may bind them at any moment.
         if ports := self._hosts[index].purpose.ports_to_be_bound:
             # The listener is recorded before it starts, so that an interrupted run stops it too.
             self._listening[index] = []
@@ -208,8 +208,8 @@ class _PortTest:
     async def _stop(self, index: int) -> None:
         has_received = await self._run_probe(index, "stop", None)
         if has_received is None:
-            # The listener had already exited after its time limit. Or else `_run_probe` has failed and has
-            # stored its error in `_untested`, which `setdefault` keeps.
+            # Either the listener had already exited after its time limit, or `_run_probe` has failed. In the
+            # second case, `_untested` already has the error, and keeps it.
             del self._listening[index]
             self._untested.setdefault(index, "the other hosts took too long")
         elif not has_received:

@@ -34,7 +34,7 @@ _LARGE_BYTES: Final = 1 << 18
 _GROUPS: Final = 16
 _CACHE_ENTRIES_MAX: Final = 1000
 # Every file in a layer gets this mtime, 1980-01-02. A program that zips files may fail on an earlier year.
-_TIME: Final = 315_619_200
+_MTIME: Final = 315_619_200
 # A cache entry: the digest and the size of the compressed layer, and its diff id.
 _CACHE_ENTRY: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]{64})")
 
@@ -62,11 +62,11 @@ def split_into_layers(entries: Sequence[FileEntry]) -> list[list[FileEntry]]:
     ]
     # If the small files total less than 1 MiB, they share one layer. 4 KiB is added to each size, because
     # even an empty file takes time to create when a node unpacks the layer.
-    are_few = sum(size + 4096 for _, size in sized if size < _LARGE_BYTES) < 4 * _LARGE_BYTES
+    small_share_a_layer = sum(size + 4096 for _, size in sized if size < _LARGE_BYTES) < 4 * _LARGE_BYTES
     groups = defaultdict(list)
     for each, size in sized:
         is_small = size < _LARGE_BYTES
-        number = 0 if is_small and are_few else zlib.crc32(os.fsencode(each.name)) % _GROUPS
+        number = 0 if is_small and small_share_a_layer else zlib.crc32(os.fsencode(each.name)) % _GROUPS
         groups[is_small, number].append(each)
     return [groups[key] for key in sorted(groups)]
 
@@ -122,21 +122,21 @@ def _has_reliable_times(status: os.stat_result, now_ns: int) -> bool:
 
 
 def _pack(entries: Sequence[FileEntry], path: Path) -> BuiltLayer:
-    plain = Digester()
-    packed = Digester()
+    uncompressed = Digester()
+    compressed = Digester()
     # Level 1 is the fastest. Adding 16 to `wbits` selects the gzip format.
     compressor = zlib.compressobj(1, wbits=16 + zlib.MAX_WBITS)
     with path.open("wb") as file:
         for piece in _archive(entries):
-            plain.update(piece)
+            uncompressed.update(piece)
             data = compressor.compress(piece)
             file.write(data)
-            packed.update(data)
+            compressed.update(data)
         data = compressor.flush()
         file.write(data)
-        packed.update(data)
+        compressed.update(data)
         return BuiltLayer(
-            Blob(Descriptor(OCI_LAYER_GZIP, packed.digest(), file.tell()), path), plain.digest()
+            Blob(Descriptor(OCI_LAYER_GZIP, compressed.digest(), file.tell()), path), uncompressed.digest()
         )
 
 
@@ -168,8 +168,9 @@ def _archive(entries: Sequence[FileEntry]) -> Iterator[bytes]:
                     yield data
             if left:
                 raise BuildError(f"{source} has changed while it was read: try again, or leave it out")
-            # Pad to a whole block. Two empty blocks end the archive.
+            # Pad to a whole block.
             yield bytes(-status.st_size % tarfile.BLOCKSIZE)
+    # Two empty blocks end the archive.
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
@@ -179,5 +180,5 @@ def _header(name: str, kind: bytes, mode: int, size: int = 0, target: str = "") 
     info.mode = mode
     info.size = size
     info.linkname = target
-    info.mtime = _TIME
+    info.mtime = _MTIME
     return info.tobuf(tarfile.PAX_FORMAT, "utf-8")

@@ -39,7 +39,7 @@ _ARCHITECTURES: Final = {
 _HEADER_BYTES: Final = 20
 _LINE_BYTES_MAX: Final = 4096
 # The magic numbers of Windows and macOS executables.
-_FOREIGN: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
+_NON_LINUX_MAGIC: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 
 
 def first_bytes_of(file: Path) -> bytes:
@@ -50,13 +50,13 @@ def first_bytes_of(file: Path) -> bytes:
 
 def is_program(file: Path) -> bool:
     """Whether a file is a script, or a binary for any operating system."""
-    return file.suffix == ".py" or first_bytes_of(file).startswith((b"\x7fELF", b"#!", *_FOREIGN))
+    return file.suffix == ".py" or first_bytes_of(file).startswith((b"\x7fELF", b"#!", *_NON_LINUX_MAGIC))
 
 
 def platform_of_program(file: Path) -> Platform | None:
     """Returns the platform that a binary is built for, or None for a script. Raises: BuildError."""
     header = first_bytes_of(file).ljust(_HEADER_BYTES, b"\0")
-    if header.startswith(_FOREIGN):
+    if header.startswith(_NON_LINUX_MAGIC):
         raise BuildError(f"{file} is a program for Windows or macOS: build it for Linux")
     if not header.startswith(b"\x7fELF"):
         return None
@@ -84,9 +84,9 @@ def script_problem(file: Path, *, is_executed: bool) -> str:
     """
     with file.open("rb") as opened:
         line = opened.readline(_LINE_BYTES_MAX)
-    is_wide = line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    is_utf16 = line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     is_script = file.suffix == ".sh" or (is_executed and line.removeprefix(codecs.BOM_UTF8).startswith(b"#!"))
-    if is_wide and (is_executed or file.suffix in (".sh", ".py", ".js")):
+    if is_utf16 and (is_executed or file.suffix in (".sh", ".py", ".js")):
         return "is in UTF-16, with which it fails on Linux: save it as UTF-8"
     if is_script and line.startswith(codecs.BOM_UTF8):
         return "begins with a byte order mark, with which it fails on Linux: save it as UTF-8 without one"
@@ -122,8 +122,8 @@ def _of_procfile(file: Path) -> list[str]:
     line = lines.get("web") or next(iter(lines.values()))
     if re.search(r"[;&|(]", line):
         return ["sh", "-c", line]
-    # Where a shell is needed below, it `exec`s the program. A shell that remained the parent process would
-    # not forward the container's SIGTERM.
+    # A single command may still need a shell, for its variables or quotes. The shell then `exec`s the
+    # program, because as the parent process it would not forward the container's SIGTERM.
     if re.match(r"\w+=", line):
         return ["sh", "-c", f"exec env {line}"]
     words = line.removeprefix("exec ")

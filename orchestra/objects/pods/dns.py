@@ -10,9 +10,10 @@ MaxDNSSearchListChars.
 from orchestra.objects import names
 from orchestra.pb import core
 
+# The most nameservers and search domains in a resolv.conf.
 NAMESERVERS_MAX = 3
 SEARCHES_MAX = 32
-# Lengths in characters: of the whole search list, of one domain, and of the kernel's host name.
+# Lengths in characters: of the whole search list, of one search domain, and of the kernel's host name.
 SEARCH_LINE_MAX = 2048
 DOMAIN_MAX = 253
 HOSTNAME_MAX = 64

@@ -17,7 +17,7 @@ from orchestra.pb import core
 RUNTIME_LABEL = "orchestra.dev/runtime"
 # The value of RUNTIME_LABEL for the runtime that isolates containers in Linux namespaces.
 NAMESPACES = "namespaces"
-# Set on nodes whose agent does not run as root. The value is the agent's user ID, a valid runAsUser there.
+# Set on nodes whose agent does not run as root. The value is its user ID, which pods may use as runAsUser.
 USER_LABEL = "orchestra.dev/user"
 # Set on such a node if the user has subordinate IDs (/etc/subuid). Containers can run as any user ID below
 # the value.
@@ -38,7 +38,7 @@ CONFINED = "orchestra.dev/pod-security"
 
 
 def is_confined(pod: core.Pod) -> bool:
-    """Whether the pod has the annotation CONFINED, so that it must not reach its node's files or network."""
+    """Whether the pod was admitted under the Pod Security level `baseline` or `restricted`."""
     return CONFINED in pod.metadata.annotations
 
 

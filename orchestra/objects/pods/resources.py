@@ -31,7 +31,7 @@ def pod_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> d
     """Returns the pod's effective requests or limits: the containers' peak total, plus the pod's overhead.
 
     Pod-level resources (spec.resources) take precedence over that total. A container without a limit counts
-    as 0 here. `pod_limits` leaves such a resource out instead, unless it has a pod-level limit.
+    as 0 here. Use `pod_limits` if such a container should make the whole pod unlimited.
     """
     total = containers_amounts(spec, section)
     if not spec.overhead and not spec.HasField("resources"):

@@ -3,7 +3,7 @@
 A PersistentVolume is storage that outlives the pods that use it. The base class in `strategy.py` documents
 each attribute and hook of a strategy.
 
-A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
+An error that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
 Orchestra's own gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects.
 `errors.with_kubernetes_path(our_path, kubernetes_path)` makes REST clients see an error under the field path
 that Kubernetes reports for it.
@@ -113,7 +113,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         )
 
         spec = obj.spec
-        # An empty list is reported as a missing required value. `detail` would be appended to that error.
+        # An empty list is reported as a missing required value, with no further explanation (`detail`).
         validate_access_modes(errors, spec.accessModes, "spec.accessModes", detail="")
         if not spec.capacity:
             errors.required("spec.capacity")
@@ -247,8 +247,7 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    # `ran_in_0_4` means that Orchestra 0.4.0 accepted PersistentVolumes that fail today's checks of the
-    # volume type's fields. So those failures are added to `errors.lenient`.
+    # `ran_in_0_4` sends the errors of the checks that are newer than Orchestra 0.4.0 to `errors.lenient`.
     volume_type = validate_source(errors, source, path="spec", ran_in_0_4=True)
     if volume_type == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")

@@ -1,7 +1,7 @@
 """Serves spec.healthCheckNodePort, which tells an external load balancer whether to use this node.
 
-Only LoadBalancer Services with externalTrafficPolicy Local have such a port. `announcer.py` runs this. The
-catalog is the node's copy of all Services and EndpointSlices.
+Only LoadBalancer Services with externalTrafficPolicy Local have such a port. The loop in `announcer.py` calls
+`set` and `sync`. The catalog is the node's copy of all Services and EndpointSlices.
 
 Source: Kubernetes, pkg/proxy/healthcheck/service_health.go.
 """
@@ -43,7 +43,7 @@ class HealthChecks:
         self.ports: dict[ServiceKey, int] = {}
         # The inverse of `ports` as of the last `sync`, and whether `ports` has changed since. A ProxyPort is
         # a port number with a protocol, which is TCP by default.
-        self._keys: dict[ProxyPort, ServiceKey] = {}
+        self._service_by_port: dict[ProxyPort, ServiceKey] = {}
         self._changed = False
         self._responder = HealthResponder()
         # The listening sockets. `sync` later supplies the IP address to bind them to. `rng` adds jitter to
@@ -64,9 +64,9 @@ class HealthChecks:
         # This rebinds the sockets if the address has changed.
         await self._listeners.move(address)
         if self._changed:
-            self._keys = {ProxyPort(port): key for key, port in self.ports.items()}
+            self._service_by_port = {ProxyPort(port): key for key, port in self.ports.items()}
             self._changed = False
-            await self._listeners.listen(self._keys)
+            await self._listeners.listen(self._service_by_port)
 
     async def close(self) -> None:
         """Closes the ports and their connections."""
@@ -74,28 +74,28 @@ class HealthChecks:
         await self._listeners.close()
 
     def _report(self, port: ProxyPort, why: str) -> None:
-        if port in self._keys:
-            self._on_port(self._keys[port], port.port, why)
+        if port in self._service_by_port:
+            self._on_port(self._service_by_port[port], port.port, why)
 
     def _accept(self, port: ProxyPort) -> asyncio.Protocol:
         # If the port was just removed, the empty key matches no Service, and the answer is 503.
-        return self._responder.accept(partial(self._reply, self._keys.get(port, ("", ""))))
+        return self._responder.accept(partial(self._reply, self._service_by_port.get(port, ("", ""))))
 
     def _reply(self, key: ServiceKey, path: str) -> HealthResponse:
         """Returns the response for a Service. It is the same for every path."""
         exists = self._catalog.service(key) is not None
         slices = self._catalog.slices(key) if exists else ()
-        # This node's share of the clients: the number of its ready endpoints. Orchestra can scale an idle
-        # Service's pods to zero, and start them when a client connects to any node. While they are scaled to
-        # zero the share is 1, so that the load balancer still sends clients.
-        share = weight(slices, self._node)
+        # The weight is the number of ready endpoints on this node. Orchestra can scale an idle Service's pods
+        # to zero, and start them when a client connects to any node. While they are scaled to zero, the
+        # weight is 1, so that the load balancer still sends clients.
+        node_weight = weight(slices, self._node)
         is_healthy = self._is_healthy()
         body = {
             "service": {"namespace": key[0], "name": key[1]},
             "localEndpoints": count_local_endpoints(slices, self._node),
             "serviceProxyHealthy": is_healthy,
         }
-        status = HTTPStatus.OK if share and is_healthy else HTTPStatus.SERVICE_UNAVAILABLE
+        status = HTTPStatus.OK if node_weight and is_healthy else HTTPStatus.SERVICE_UNAVAILABLE
         return HealthResponse(
-            status, json.dumps(body), headers=(("X-Load-Balancing-Endpoint-Weight", str(share)),)
+            status, json.dumps(body), headers=(("X-Load-Balancing-Endpoint-Weight", str(node_weight)),)
         )

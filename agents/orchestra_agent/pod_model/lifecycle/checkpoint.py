@@ -8,7 +8,7 @@ agent. So they last as long as the containers, and cause no disk writes. After a
 
 A "plan" is the part of a pod's or a container's spec that the state machine (`PodMachine`) needs, and a
 `BackoffPlan` has the delays of the crash-loop back-off. `Stage` is the step of its lifecycle that a pod is
-in, and `Phase` is that of a container.
+in, and `Phase` is that of a container. Neither is Kubernetes' `status.phase`.
 
 Other releases of the agent read these checkpoints, so the JSON keys must never change.
 """
@@ -197,7 +197,7 @@ def machine_from_status(
 
 
 def addresses_in(status: core.PodStatus) -> tuple[str, ...]:
-    """Returns the IP addresses in a pod's status, or none if the pod shares the node's network."""
+    """Returns the IP addresses in a pod's status, or none if the pod just uses its node's address."""
     return tuple(each.ip for each in status.podIPs) if status.podIP != status.hostIP else ()
 
 

@@ -81,6 +81,7 @@ class Acceptor:
         self.make_http2 = make_http2
         self._connections = connections
         self._connections_max = connections_max
+        # None if the server has no TLS. With TLS, the same port may still allow plain text.
         self.context: ssl.SSLContext | None = None
         self.allows_plain_text = True
         # An ordered set of the pending connections, oldest first.
@@ -105,8 +106,7 @@ class Acceptor:
 
         self.context = server_context(tls)
         if self.make_http1 is not None:
-            # For browsers and REST clients: offers HTTP/1.1 in ALPN, and lowers the minimum version to TLS
-            # 1.2.
+            # For browsers and REST clients, this offers HTTP/1.1 in ALPN and also accepts TLS 1.2.
             serve_web_clients(self.context)
         self.allows_plain_text = tls.allows_plain_text
 
@@ -189,7 +189,7 @@ class Acceptor:
         log.warning(
             "refused a connection",
             peer=peer_of(transport),
-            # `advice` returns `why` followed by a suggested fix if it is a known TLS failure, or else "".
+            # For a known TLS failure, `advice` appends a suggested fix. For other reasons it returns "".
             why=causes.advice(why) or why,
             unlogged_before=count,
         )
@@ -278,6 +278,7 @@ class PendingConnection(asyncio.Protocol):
             from orchestra.aio.rpc.http2.tls import TlsTransport
 
             self._start_timer()
+            # After the handshake, `_finish` is called with the reason for its failure, or "" on success.
             self._tls = tls = TlsTransport(
                 protocol, acceptor.context, on_handshake_done=self._finish, make_http1=acceptor.make_http1,
                 use_small_buffers=acceptor.needs_small_buffers,

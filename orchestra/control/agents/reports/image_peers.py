@@ -1,9 +1,9 @@
 """Tracks which nodes can serve which images, so that nodes can pull from each other.
 
 This covers the images of Orchestra's built-in registry, which runs on the masters. The table lives only in
-the memory of the leading master, to which all node agents report. The field `shared` of a report lists the
-images that its node serves, as REPOSITORY@DIGEST. A node that wants to pull an image queries the table with
-the gRPC call FindImage.
+the memory of the leading master. Each node's agent sends that master an `ImageReport`, whose field `shared`
+lists the images that the node serves, as REPOSITORY@DIGEST. A node that wants to pull an image queries the
+table with the gRPC call FindImage.
 """
 
 import ipaddress
@@ -15,8 +15,7 @@ from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.objects.nodes.images import IMAGE_NAME_CHARS_MAX, SHARED_IMAGES_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 
-# How many nodes are returned for one image.
-_PEERS: Final = 3
+_PEERS_PER_ANSWER_MAX: Final = 3
 # The format of `report.secret`, a random token with which the URL paths of a node's image server begin.
 _SECRET: Final = lazy_pattern(r"[0-9a-f]{32}")
 
@@ -54,7 +53,7 @@ class ImagePeers:
     def find(self, image: str) -> list[str]:
         """Returns the URLs of a few nodes that serve an image, chosen at random to share the load."""
         urls = list(self._urls.get(image, {}).values())
-        return self._rng.sample(urls, min(len(urls), _PEERS))
+        return self._rng.sample(urls, min(len(urls), _PEERS_PER_ANSWER_MAX))
 
 
 def _url(report: agent.ImageReport) -> str:

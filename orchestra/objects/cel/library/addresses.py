@@ -106,10 +106,9 @@ def _cidr_from_string(text: str) -> Cidr:
 # returns whether the string parses.
 _cel_ip: Final = as_cel_parser(_ip_from_string)
 _cel_cidr: Final = as_cel_parser(_cidr_from_string)
-# Each entry has the CEL name, the parameter types, the result type, the implementation, and optionally a
-# function for the call's cost, which counts against the expression's cost limit. The `scan_cost` functions
-# charge 1 for every 10 characters. Each implementation first receives the state of the current evaluation
-# (`run` or `_`), and then the CEL arguments.
+# Each entry has the CEL name, the parameter types, the result type and the implementation. That receives the
+# state of the current evaluation (`run` or `_`), and then the CEL arguments. An optional last item computes
+# the call's cost from the CEL arguments, for the expression's cost limit. Scanning 10 characters costs 1.
 OVERLOADS: Final = (
     function("ip", (STRING,), IP, _cel_ip, first_argument_scan_cost),
     function("isIP", (STRING,), BOOL, as_cel_predicate(_ip_from_string), first_argument_scan_cost),

@@ -35,6 +35,7 @@ def validate_pod_annotations(
     containers = {each.name: each for each in (*spec.initContainers, *spec.containers)}
     for key, value in sorted(annotations.items()):
         item_path = f"{path}[{key}]"
+        # In a per-container annotation, the container's name follows the slash.
         name = key.partition("/")[2]
         context = containers[name].securityContext if name in containers else core.SecurityContext()
         if key == MIRROR and not spec.nodeName:
@@ -43,8 +44,9 @@ def validate_pod_annotations(
             errors.invalid(item_path, value, "must be a 32bit integer")
         elif key == POD_SECCOMP or key.startswith(CONTAINER_SECCOMP_PREFIX):
             profile = (spec.securityContext if key == POD_SECCOMP else context).seccompProfile
-            # `check` records any message from `_seccomp_problem` as an error, and returns True without one.
-            if errors.check(item_path, value, _seccomp_problem):
+            # `check` records the message that `_seccomp_problem` returns, if any, as an error.
+            is_valid = errors.check(item_path, value, _seccomp_problem)
+            if is_valid:
                 _validate_matches_field(errors, item_path, value, profile)
         elif key.startswith(APP_ARMOR_ANNOTATION_PREFIX):
             if name not in containers:

@@ -66,12 +66,12 @@ _BUILT_IN_RULES: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": 
 # The number of distinct rights that one stream may use.
 _RIGHTS_MAX: Final = 16384
 _WARNING_CHARS_MAX: Final = 4096
-
-# Returns a request's FlowSchema and priority level, given its user and the first right that it needs.
-Classify = Callable[[User, Attributes], FlowClass]
 # Limits on the annotations of one audit record.
 _ANNOTATIONS_MAX: Final = 256
 _ANNOTATION_CHARS_MAX: Final = 32 << 10
+
+# Returns a request's FlowSchema and priority level, given its user and the first right that it needs.
+Classify = Callable[[User, Attributes], FlowClass]
 
 # A browser cannot set headers on a WebSocket, so Kubernetes accepts the token as a subprotocol.
 TOKEN_PROTOCOL: Final = "base64url.bearer.authorization.k8s.io."
@@ -169,8 +169,8 @@ async def run_guarded(
         if caller.is_exempt:
             for attributes in access_rule(request):
                 call.audit_allowed(attributes)
-            # Flow control throttles a client less if it is the only active one. This call bypasses flow
-            # control, so report it as activity. Another client could otherwise slow it down.
+            # Flow control gives a client more of the event loop's time while no other client is active. This
+            # call bypasses flow control, but needs the loop too, so it must count as another client.
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
                 # Called for a side effect: in the REST API, it sets the response headers that name the
@@ -238,10 +238,11 @@ class _GuardedCall(Caller):
         self._ended_by: ApiError | None = None
         # The fields that the handler has added to the audit record.
         self._audit_fields: dict[str, Any] = {}
+        # The verb of the first right that the request needs, or "" if it needs none.
         self._verb = ""
-        # The request to write to the audit log when a unary call ends, if any.
+        # The right that the audit record names when a unary call ends. With None, no record is written then.
         self.audited: Attributes | None = None
-        # Whether the call has passed its caller's limits and flow control.
+        # Whether the call has got past the per-user rate limit and flow control.
         self.is_served = caller.is_exempt
 
     @property
@@ -306,8 +307,8 @@ class _GuardedCall(Caller):
 
     async def _check(self, user: User, attributes: Attributes) -> None:
         if not await self._gate.allows(user, attributes):
-            # Audit the denial instead of the call. If the user is denied too often, `count_request` raises
-            # and no record is written, so that a flood of denials cannot push older records out of the log.
+            # Audit the denial instead of the call. `denials` raises above a per-user rate, which skips the
+            # record, so that a flood of denials cannot push older records out of the log.
             self.audited = None
             with contextlib.suppress(TooManyRequests):
                 self._gate.denials.count_request(User(self._caller.identity.user.name), time.monotonic())
@@ -395,8 +396,8 @@ class _GuardedCall(Caller):
         usage = self._gate.usage
         user = self._caller.identity.user
         if user.node and self.depends_on_objects:
-            # A node may open more streams than other users, because its agent opens one for each `kubectl
-            # logs` or `kubectl exec`. Its watches get the ordinary limit, under a made-up user name.
+            # The agent opens a stream for each `kubectl logs` or `kubectl exec`, so `usage` gives a node a
+            # higher limit. Its watches are counted under a made-up user name, which gets the ordinary limit.
             user = User(f"{user.name} (watches)")
         usage.open_stream(user)
         return lambda: usage.close_stream(user)
@@ -552,5 +553,6 @@ async def _raise(context: Context, error: ApiError) -> NoReturn:
     try:
         raise error
     finally:
-        # The error's traceback refers to this frame, and the cycle would keep the whole request in memory.
+        # The error's traceback refers to this frame, which refers to `error`. That reference cycle would keep
+        # the whole request in memory.
         del error

@@ -8,8 +8,9 @@ Secrets (`secret_keys`).
 The masters of a new cluster need TLS between them before they can store a first authority. So they are all
 started with the same token, from which each derives the same temporary "founding" authority.
 
-`trust.stage` is OPEN (no TLS, no credentials), PREPARING, MOVING or SECURE. `orchestra cluster secure` takes
-a running cluster through these stages, and each master confirms the one that it has reached.
+`trust.stage` is OPEN (no TLS, no credentials), PREPARING (masters also accept TLS), MOVING (masters use TLS
+among themselves) or SECURE (every caller needs credentials). `orchestra cluster secure` takes a running
+cluster through these stages, and each master confirms the one that it has reached.
 
 Each master registers a public key in the record, and any master that has the keyring encrypts ("wraps") it
 for the others. Masters that store everything in an external etcd may have no disk, and would lose their
@@ -30,9 +31,9 @@ from orchestra.security.pki.certificates import authority_certificate
 from orchestra.security.pki.encryption import KEY_BYTES
 from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap
 
-# Each authority adds a cross-certificate, signed by its predecessor, to every TLS handshake, so that a
-# machine that knows only an older authority can verify it. A machine that misses more rotations must join
-# again.
+# The record keeps this many authorities. Each adds a cross-certificate, signed by its predecessor, to every
+# TLS handshake, so that a machine that knows only an older authority can verify the newer ones. A machine
+# that has missed too many rotations for this chain must join again.
 AUTHORITIES_MAX: Final = 16
 SECRET_KEYS_MAX: Final = 1024
 # How many names of removed masters the record keeps in `former`, so that they can still be revoked by name.
@@ -91,7 +92,7 @@ def export_keyring(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
 
 
 def retire_authorities(trust: pb.Trust, members: Collection[str] = ()) -> None:
-    """Retires all authorities but the newest, and drops removed masters' public keys from the record."""
+    """Stops trusting all authorities but the newest, and drops removed masters' keys from the record."""
     _drop_removed_masters(trust, members)
     for authority in trust.authorities[:-1]:
         authority.retired = True
@@ -155,7 +156,7 @@ def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[st
 
 
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
-    """Returns the masters that have not confirmed the stage, the newest keyring and the encrypted resources.
+    """Returns the masters that have not yet applied the stage, the newest keyring or `trust.encrypted`.
 
     Callers take an empty list to mean that every master has confirmed. So if `members` and the record are
     both empty, the result is ["all"], where "all" is a dummy name.

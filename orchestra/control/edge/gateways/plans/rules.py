@@ -1,8 +1,8 @@
 """Compiles the rules of an HTTPRoute or a GRPCRoute into rules for the nodes' proxies (`routes_v1.proto`).
 
-Each node runs an ingress proxy. `routes.py` uses `RouteRules` when it computes the proxies' rules and the
-status for a route. Each match of a rule becomes one proxy rule, a `routes.Rule`. A proxy rule without a
-redirect or backends answers 500. A pattern is a regular expression.
+Each node runs an ingress proxy. The sibling module `routes.py` uses `RouteRules` to compute the proxies'
+rules and a route's status. Each match of a rule becomes one proxy rule, the protobuf message `routes.Rule`. A
+proxy rule without a redirect or backends answers 500. A pattern is a regular expression.
 
 A `ParsedResource` is the route, with its kind, namespace and name in `ref`, and its spec as a dict (`Json`).
 `PlanInputs` looks up the Services, ReferenceGrants and BackendTLSPolicies of the cluster.
@@ -67,7 +67,7 @@ class RouteRules:
         self._pattern_error = ""
         # The encoded proxy rules, each with its precedence as the Gateway API defines it.
         self.rules: list[RankedRule] = []
-        # The size of the encoded rules, in bytes. It must not exceed BYTES_PER_HOSTNAME_MAX.
+        # The size of the encoded rules, in bytes. It must fit the limit for all the rules of one hostname.
         self.size = 0
         # The route's status condition ResolvedRefs. It starts as true (RESOLVED). The first
         # UnresolvedReference replaces it with the false condition that this exception carries.
@@ -92,10 +92,12 @@ class RouteRules:
             # `_match` has replaced each invalid pattern with a valid one that matches more. All requests that
             # the rule may have been meant for thus get 500.
             for match, original in zip(matches, match_specs, strict=True):
-                self._add_rules([match], routes.Rule(), user_path=original.get("path", {}).get("value", ""))
+                original_path = original.get("path", {}).get("value", "")
+                self._add_rules([match], routes.Rule(), path_before_widening=original_path)
             raise _Unsupported(self._pattern_error)
         try:
-            action = self._action(spec, all(each.path.type == routes.Match.PREFIX for each in matches))
+            only_prefix_matches = all(each.path.type == routes.Match.PREFIX for each in matches)
+            action = self._action(spec, only_prefix_matches)
         except UnresolvedReference as error:
             self._record_unresolved(error)
             action = routes.Rule()
@@ -105,20 +107,20 @@ class RouteRules:
         self._add_rules(matches, action)
 
     def _add_rules(
-        self, matches: Iterable[routes.Rule], action: routes.Rule, user_path: str | None = None
+        self, matches: Iterable[routes.Rule], action: routes.Rule, path_before_widening: str | None = None
     ) -> None:
         """Adds a proxy rule with the same action for each match.
 
-        user_path: the path as the user wrote it. It is passed only for a rule in which an invalid pattern was
-            replaced by a wider one. A longer path pattern takes precedence over a shorter one, and the rule
-            must rank by the length of the user's pattern, not by that of the replacement.
+        path_before_widening: the path as the user wrote it. It is passed only for a rule in which an invalid
+            pattern was replaced by a wider one. A longer path pattern takes precedence over a shorter one,
+            and the rule must rank by the length of the user's pattern, not by that of the replacement.
         """
         # `source` names the route that the rule comes from, as KIND/NAMESPACE/NAME.
         action.source = str(self._ref)
         action.grpc = self._is_grpc
         for rule in matches:
             rule.MergeFrom(action)
-            self.rules.append(rank_rule(rule, widens=user_path))
+            self.rules.append(rank_rule(rule, widens=path_before_widening))
             self.size += len(self.rules[-1].encoded)
             if self.size > BYTES_PER_HOSTNAME_MAX:
                 raise RouteTooLarge(
@@ -194,13 +196,10 @@ class RouteRules:
         if self._instructions > INSTRUCTIONS_MAX:
             raise RouteTooLarge(f"Its patterns compile to more than {INSTRUCTIONS_MAX} instructions")
 
-    def _action(self, spec: Json, has_prefix: bool) -> routes.Rule:
-        """Returns a proxy rule with only the action of `spec`. Raises: _Unsupported, UnresolvedReference.
-
-        has_prefix: whether all matches of the rule are path prefixes.
-        """
+    def _action(self, spec: Json, only_prefix_matches: bool) -> routes.Rule:
+        """Returns a proxy rule with only the action of `spec`. Raises: _Unsupported, UnresolvedReference."""
         rule = routes.Rule(timeout_ms=_timeout_ms(spec.get("timeouts", {})))
-        _apply_filters(spec, rule, has_prefix)
+        _apply_filters(spec, rule, only_prefix_matches)
         for name in _UNSUPPORTED_FIELDS:
             if name in spec:
                 raise _Unsupported(f"{name} is not supported")
@@ -209,7 +208,7 @@ class RouteRules:
         for each in spec.get("backendRefs", ()):
             try:
                 backend = self._backend(each)
-                _apply_filters(each, backend, has_prefix)
+                _apply_filters(each, backend, only_prefix_matches)
             except UnresolvedReference as error:
                 self._record_unresolved(error)
                 # The proxy answers 500 to the share of the requests that goes to this empty backend.
@@ -254,7 +253,7 @@ def _timeout_ms(timeouts: Json) -> int:
     return min(filter(None, durations_ms), default=-1) if durations_ms else 0
 
 
-def _apply_filters(spec: Json, target: routes.Rule | routes.Backend, has_prefix: bool) -> None:
+def _apply_filters(spec: Json, target: routes.Rule | routes.Backend, only_prefix_matches: bool) -> None:
     """Translates the `filters` in the spec of a rule or of a backendRef, and writes them into `target`.
 
     Raises: _Unsupported for a known filter that the proxy lacks, and UnresolvedReference for an unknown one.
@@ -269,7 +268,7 @@ def _apply_filters(spec: Json, target: routes.Rule | routes.Backend, has_prefix:
             _change_headers(each["responseHeaderModifier"], target.filters.response_headers)
         elif kind == "URLRewrite":
             target.filters.host = each["urlRewrite"].get("hostname", "")
-            _change_path(each["urlRewrite"], target.filters.path, has_prefix)
+            _change_path(each["urlRewrite"], target.filters.path, only_prefix_matches)
         elif kind == "RequestRedirect" and isinstance(target, routes.Rule):
             settings = each["requestRedirect"]
             redirect = target.redirect
@@ -277,7 +276,7 @@ def _apply_filters(spec: Json, target: routes.Rule | routes.Backend, has_prefix:
             redirect.port = settings.get("port", 0)
             redirect.scheme = settings.get("scheme", "")
             redirect.host = settings.get("hostname", "")
-            _change_path(settings, redirect.path, has_prefix)
+            _change_path(settings, redirect.path, only_prefix_matches)
         elif kind in ("RequestMirror", "CORS", "RequestRedirect"):
             unsupported.append(kind)
         else:
@@ -299,11 +298,11 @@ def _change_headers(spec: Json, changes: routes.HeaderChanges) -> None:
     changes.remove.extend(spec.get("remove", ()))
 
 
-def _change_path(spec: Json, change: routes.PathChange, has_prefix: bool) -> None:
+def _change_path(spec: Json, change: routes.PathChange, only_prefix_matches: bool) -> None:
     path = spec.get("path", {})
     if path.get("type") == "ReplaceFullPath":
         change.whole = path["replaceFullPath"] or "/"
-    elif path and has_prefix:
+    elif path and only_prefix_matches:
         change.prefix = path["replacePrefixMatch"]
     elif path:
         raise _Unsupported("ReplacePrefixMatch needs a match of the type PathPrefix")
