@@ -13,9 +13,11 @@ from orchestra.base.lazy_patterns import lazy_pattern
 # The node label that selects the nodes on which Orchestra runs its built-in proxy for Ingresses and Gateways.
 # If any node has the value "true", only such nodes run the proxy. A node with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"
+# The limit for a DNS label, and also for the name and the value of an object's label.
 LABEL_LENGTH_MAX = 63
 SUBDOMAIN_LENGTH_MAX = 253
 PORT_NAME_LENGTH_MAX = 15
+_SIGNER_LENGTH_MAX = 571
 
 # `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 _DNS_LABEL = lazy_pattern(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
@@ -28,7 +30,6 @@ _ENV_VAR_NAME = lazy_pattern(r"[ -<>-~]+")
 _SYSCTL_PART = r"[a-z0-9]([-_a-z0-9]*[a-z0-9])?"
 _SYSCTL = lazy_pattern(rf"({_SYSCTL_PART}[./])*{_SYSCTL_PART}")
 _PORT_NAME_CHARACTERS = lazy_pattern(r"[-a-z0-9]+")
-_SIGNER_LENGTH_MAX = 571
 _HEADER_NAME = lazy_pattern(r"[-A-Za-z0-9]+")
 
 
@@ -122,8 +123,8 @@ def dns_subdomain(text: str) -> str | None:
 def search_domain(text: str) -> str | None:
     """Checks a search domain of a DNS resolver. It may have underscores, and end in a dot."""
     labels = (label.removeprefix("_") for label in text.removesuffix(".").split("."))
-    plain = ".".join(re.sub(r"(?<=.)_(?=.)", "-", label) for label in labels)
-    return None if text == "." else dns_subdomain(plain)
+    without_underscores = ".".join(re.sub(r"(?<=.)_(?=.)", "-", label) for label in labels)
+    return None if text == "." else dns_subdomain(without_underscores)
 
 
 def driver_name(text: str) -> str | None:

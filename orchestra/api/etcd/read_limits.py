@@ -33,7 +33,7 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
     reads = [read for read in _reads(txn) if not read.count_only]
     if len(reads) < 2:
         return
-    # A read at a revision that this member does not have is estimated by the keys that exist now.
+    # A read at a compacted or future revision is estimated by the keys that exist now.
     reads = [
         read if machine.compact_revision <= read.revision <= machine.revision else replace(read, revision=0)
         for read in reads
@@ -64,7 +64,7 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
 
 
 def _reads(txn: Txn) -> Iterator[Range]:
-    """Yields the reads of both branches, and each comparison of a range as a read of its keys."""
+    """Yields the reads in `success` and in `failure`, and each comparison of a range as a read of keys."""
     for compare in txn.compare:
         if compare.range_end:
             yield Range(compare.key, compare.range_end, keys_only=True)

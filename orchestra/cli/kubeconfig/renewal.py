@@ -1,9 +1,9 @@
 """Updates a user's kubeconfig when `orchestra up` or `orchestra fleet` creates or removes a cluster.
 
 `up` runs a cluster on this machine, and `fleet` on other machines over SSH. When a cluster is removed
-permanently, its entries are removed, as kind and minikube do. If a new cluster replaces one whose entries
-still exist, they get the new CA certificate and credentials. Only entries that `orchestra config kubeconfig`
-has written are touched. Failures do not stop the command: they are shown to the user through `report`.
+permanently, its entries are removed too. If a new cluster replaces one whose entries still exist, they get
+the new CA certificate and credentials. Only entries that `orchestra config kubeconfig` has written are
+touched. Failures do not stop the command: they are shown to the user through `report`.
 
 `Entries` are a kubeconfig's cluster, user and context of one name. A "master" is a control plane server. A
 "profile" is a private file with credentials, which the entries' credential plugin reads.
@@ -80,11 +80,12 @@ def warn_of_stopped_cluster(cluster: KnownCluster, report: Reporter) -> None:
     The entries stay as they are, because a cluster with a data directory may start there again.
     """
     file = default_path(os.environ)
-    # `renew_entries` has reported a file that cannot be read.
+    # An unreadable file is ignored here, because `renew_entries` runs first and warns about it.
     with contextlib.suppress(OrchestraError):
         current = current_context(file)
         for entries in read_orchestra_entries(file):
             master = entries.origin.local_master if entries.origin else ""
+            # Both addresses are tried, because the entries' server may be a proxy in front of the master.
             if entries.name == current and master and _refuses_connections(_server(entries), master):
                 report(
                     f'warning: kubectl uses the context "{current}", whose cluster at {master} does not run. '
@@ -164,11 +165,11 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
     """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
     profile = saved_profiles().get(_profile_path(entries))
     if (await client.whoami()).name == UNSECURED.name:
-        # The cluster has no access control, and serves plain HTTP. Entries that were written for an earlier
-        # cluster with TLS do not fit it.
+        # UNSECURED is the user of callers in a cluster without access control, which serves plain HTTP.
+        # Entries that were written for an earlier cluster with TLS do not fit it.
         if profile:
             # kubectl runs a credential plugin only over TLS, so the entries name a TLS proxy on this machine.
-            # The profile has a private key for that proxy only if it was written for a cluster without TLS.
+            # `own_key` is that proxy's TLS key. Only a profile for a plain HTTP cluster has one.
             is_trusted = bool(profile.own_key)
         else:
             is_trusted = "certificate-authority-data" not in entries.cluster

@@ -118,7 +118,7 @@ async def _permit_domains(session: Session) -> int:
         # `dns_subdomain` returns a message if the name is invalid. A numeric last label means an IP address.
         if dns_subdomain(domain) or domain.rpartition(".")[2].isdigit():
             raise UsageError(f'"{domain}" is not a domain in lower case, such as home.example.org')
-    # This call creates the CA and its Secret (AUTHORITY_SECRET) if they do not exist yet.
+    # This call creates the cluster's own CA and its Secret (AUTHORITY_SECRET) if they do not exist yet.
     await session.client.home_root()
     secret = await session.client.get(SECRET, "kube-system", https.AUTHORITY_SECRET)
     key = secret.data["tls.key"]
@@ -151,7 +151,7 @@ async def _retry(session: Session) -> int:
         if https.STATUS_ANNOTATION not in metadata.annotations:
             raise OrchestraError(f"{object_name(obj)} asks for no certificate")
         await session.client.patch(kind_of(obj), metadata.namespace, metadata.name, patch, type="merge")
-        # The controller still keeps within the rate limits of Let's Encrypt.
+        # "The authority" is the ACME server, such as Let's Encrypt. The controller obeys its rate limits.
         session.print_line(f"{object_name(obj)} is tried again, as soon as the authority's limits allow")
     # Raises an error if `find` could not fetch some of the objects.
     found.raise_failures()

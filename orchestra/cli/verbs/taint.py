@@ -112,7 +112,7 @@ async def _taint(session: Session) -> int:
     # With -o, the nodes are printed only now, together.
     changes.finish()
     if error_lines:
-        # This makes the command fail, and print the lines to standard error.
+        # The CLI prints these lines to standard error, and the command fails.
         raise Reported(error_lines)
     return 0
 

@@ -10,6 +10,7 @@ state BAD means that an object needs attention, and BUSY that it is making progr
 The summary includes problems, which have two more sources besides BAD items:
 
 - "Findings" are faults of the masters (the control plane servers), nodes and volumes, each with a remedy.
+  `publisher.machines` has those of nodes and volumes, and also the ready nodes' total allocatable resources.
 - Periodic checks test whether requests can get through each Ingress, Gateway, HTTPRoute, GRPCRoute and
   Service. The code calls an object of these five kinds a "site".
 
@@ -85,7 +86,7 @@ async def overview(
     # With `is_stream`, the call is ended if the caller later loses one of the permissions checked here.
     permissions = CallerPermissions(is_stream=True)
     namespace = request.application.namespace or request.namespace
-    listed: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
+    listable: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
     sees_all_pods = await permissions.may_list(kinds.POD)
     # MEMBERS is the permission to list the masters.
     sees_masters = await permissions.has(MEMBERS)
@@ -96,11 +97,11 @@ async def overview(
     sees_gateways = all([await permissions.has(each) for each in routing])
     resources = (
         *_SITE_RESOURCES.values(),
-        *((kind.group, kind.plural) for kind in (*listed, *_CAUSE_KINDS) if kind.namespaced),
+        *((kind.group, kind.plural) for kind in (*listable, *_CAUSE_KINDS) if kind.namespaced),
     )
     granted = {each for each in resources if await permissions.has(Attributes("list", *each, namespace))}
     viewer = _Viewer(
-        publisher, request, namespace, listed, sees_all_pods, sees_masters, sees_gateways, hidden, granted
+        publisher, request, namespace, listable, sees_all_pods, sees_masters, sees_gateways, hidden, granted
     )
     # `states` yields once the cluster's state is known, and then after each change.
     async with aclosing(publisher.states()) as states:
@@ -128,14 +129,14 @@ class _Section:
         window: pb.Window,
         matches: Callable[[ObjectName], bool],
         fill: cards.CardFiller,
-        hidden: Iterable[str],
+        hidden_fields: Iterable[str],
     ) -> None:
         self._window = window
         self.matches = matches
         # Sets the fields of a card that are specific to nodes, applications or claims.
         self._fill = fill
         # The fields of a card that the caller may not see.
-        self._hidden: list[Any] = list(hidden)
+        self._hidden_fields: list[Any] = list(hidden_fields)
         # The version of the index's list from which `names` was computed.
         self._version = -1
         # The last listing that was sent: the number of matching items, and the keys of those in the window.
@@ -165,14 +166,14 @@ class _Section:
             before = sent.get(name)
             if before is not card and before != card:
                 update.cards.append(card)
-                for field in self._hidden:
+                for field in self._hidden_fields:
                     update.cards[-1].ClearField(field)
 
 
 class _Viewer:
     """Builds the updates of one overview stream.
 
-    listed: the kinds that the caller may list in the namespace.
+    listable: the kinds that the caller may list in the namespace.
     hidden: the resources that the caller may not list, for the summary.
     granted: the (API group, resource) pairs that the caller may list in the namespace, among those that the
         problems of sites can mention.
@@ -183,7 +184,7 @@ class _Viewer:
         publisher: OverviewPublisher,
         request: pb.OverviewRequest,
         namespace: str,
-        listed: set[Kind],
+        listable: set[Kind],
         sees_all_pods: bool,
         sees_masters: bool,
         sees_gateways: bool,
@@ -192,13 +193,13 @@ class _Viewer:
     ) -> None:
         self._publisher = publisher
         self._namespace = namespace
-        self._listed = listed
+        self._listable = listable
         self._sees_masters = sees_masters
         self._hidden = hidden
         # Whether the first update has been built.
         self.has_begun = False
         self._summary: pb.Summary | None = None
-        # The publisher's count of usage refreshes when the nodes' usage was last sent.
+        # `publisher.usage_version` when the nodes' resource usage was last sent. It grows with each refresh.
         self._usage_version = -1
         self._granted = granted
         self._problems_max = request.problems
@@ -206,7 +207,7 @@ class _Viewer:
         # summary, which the publisher drops when the cluster's state changes.
         self._summary_key = (
             namespace,
-            frozenset(listed),
+            frozenset(listable),
             sees_masters,
             tuple(hidden),
             frozenset(granted),
@@ -217,7 +218,7 @@ class _Viewer:
         only = ObjectName.from_ref(request.application) if request.application.name else None
 
         def is_listed(kind: Kind) -> Callable[[ObjectName], bool]:
-            is_seen = kind in listed and only is None
+            is_seen = kind in listable and only is None
             scope = namespace if kind.namespaced else ""
             return lambda name: is_seen and search in name.name and scope in ("", name.namespace)
 
@@ -227,12 +228,12 @@ class _Viewer:
         # The fields of cards that the caller may not see. `requested` is the sum of a node's pod requests.
         hidden_of_nodes = () if sees_all_pods else ("pods", "pod_count", "requested")
         hidden_of_applications = []
-        if not listed.issuperset((kinds.SERVICE, kinds.INGRESS)):
+        if not listable.issuperset((kinds.SERVICE, kinds.INGRESS)):
             hidden_of_applications.append("addresses")
-        if not sees_gateways or kinds.SERVICE not in listed:
+        if not sees_gateways or kinds.SERVICE not in listable:
             hidden_of_applications.append("gateway_urls")
         # These fields name the node that has the claim's volume, and describe the copies of its data.
-        hidden_of_claims = () if kinds.PERSISTENT_VOLUME in listed else ("node", "copies")
+        hidden_of_claims = () if kinds.PERSISTENT_VOLUME in listable else ("node", "copies")
         self._nodes = _Section(request.nodes, is_listed(kinds.NODE), cards.fill_node, hidden_of_nodes)
         self._applications = _Section(
             request.applications, is_application, cards.fill_application, hidden_of_applications
@@ -242,9 +243,9 @@ class _Viewer:
         )
 
     def _sees_kind(self, kind: str, group: str) -> bool:
-        return (
-            kinds.POD in self._listed and WORKLOAD_KINDS_BY_NAME.get((group, kind), kinds.POD) in self._listed
-        )
+        """Whether the caller may see applications of a kind. For an unknown kind, listing pods is enough."""
+        required = WORKLOAD_KINDS_BY_NAME.get((group, kind), kinds.POD)
+        return kinds.POD in self._listable and required in self._listable
 
     def _sees_application(self, name: ObjectName) -> bool:
         return self._namespace in ("", name.namespace) and self._sees_kind(name.kind, name.group)
@@ -267,7 +268,7 @@ class _Viewer:
             self._usage_version = publisher.usage_version
             update.now = publisher.now
             # A load is the resource usage of a node. The load without a key is that of all nodes together.
-            if kinds.NODE in self._listed:
+            if kinds.NODE in self._listable:
                 total_allocatable = publisher.machines.allocatable
                 update.loads.add(used=publisher.used, allocatable=total_allocatable)
             for name in self._nodes.names:
@@ -278,11 +279,11 @@ class _Viewer:
         publisher = self._publisher
         index = self._publisher.index
         summary = pb.Summary(hidden=self._hidden)
-        if kinds.NODE in self._listed:
+        if kinds.NODE in self._listable:
             # `counts` is by namespace, with "" for all, and then by kind, API group and state.
             counts = index.nodes.counts.get("", {}).items()
             summary.nodes.update(_by_state((state, count) for (_, _, state), count in counts))
-        if kinds.POD in self._listed:
+        if kinds.POD in self._listable:
             summary.pods.update(_by_state(index.pod_counts.get(self._namespace, Counter()).items()))
             counts = index.applications.counts.get(self._namespace, {}).items()
             summary.applications.update(
@@ -323,7 +324,7 @@ class _Viewer:
         if self._sees_masters:
             is_bad = any(each.state == pb.BAD for each in publisher.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
-        if kinds.NODE in self._listed:
+        if kinds.NODE in self._listable:
             yield from self._problems_of_entries(index.nodes, lambda name: True, _PROBLEMS_PER_LIST)
             # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.
             node_findings = publisher.machines.of_nodes
@@ -333,7 +334,7 @@ class _Viewer:
         yield from self._problems_of_entries(
             index.applications, self._sees_application, self._problems_max or _PROBLEMS_PER_LIST
         )
-        if kinds.PERSISTENT_VOLUME in self._listed:
+        if kinds.PERSISTENT_VOLUME in self._listable:
             volume_findings = publisher.machines.of_volumes[:_PROBLEMS_PER_LIST]
             yield from (_problem_of_finding(each, is_bad=True) for each in volume_findings)
 

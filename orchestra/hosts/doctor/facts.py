@@ -141,6 +141,7 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         ((_version(line), line.partition(" ")[2]) for line in lines["python"]), default=((), "")
     )
     clock = int(joined("clock"))
+    passwd_written_at = joined("written")
     libc = joined("libc").lower()
     # The third word of SSH_CONNECTION is the address at which the SSH connection arrived. The key "address"
     # has the addresses of the default route's interface, followed by those of `hostname -I`.
@@ -173,7 +174,7 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         disks=dict(_disks(lines["disk"])),
         # `date` rounds down to a whole second, so the true time may be up to one second later.
         clock=ClockOffset(clock - finished_at, clock + 1 - started_at),
-        system_age_seconds=clock - int(joined("written") or clock),
+        system_age_seconds=clock - int(passwd_written_at or clock),
         time_settings=frozenset(lines["time"]),
     )
 
@@ -225,7 +226,7 @@ def _ports(proc_lines: Iterable[str], ss_lines: Iterable[str]) -> dict[tuple[str
     """Returns the ports in use, with their programs' names where known.
 
     Each line of `proc_lines` is "tcp" or "udp" and a hex ADDRESS:PORT from /proc/net. `ss_lines` is the
-    output of `ss`, which may be missing, and names only the programs that this user may inspect.
+    output of `ss`, if that is installed. It names only the programs that the script's user may inspect.
     """
     ports = {(line[:3], int(line.rpartition(":")[2], 16)): "" for line in proc_lines}
     for line in ss_lines:

@@ -116,6 +116,7 @@ def _mark_as_deleted(kind: Kind, obj: ApiObject, options: meta.DeleteOptions, no
         return
     metadata.deletionTimestamp.seconds = now_ns // NS_PER_SECOND + grace
     metadata.deletionGracePeriodSeconds = grace
+    # The generation is 0 for kinds that do not maintain one.
     if metadata.generation:
         metadata.generation += 1
     # The kind may make further changes. A Namespace, for example, enters the phase Terminating.

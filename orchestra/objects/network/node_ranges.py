@@ -60,11 +60,11 @@ class TakenRanges:
         )
         return next((each for each in fitting if not self.count(each)), None)
 
-    def next_free(self, cluster: Network, last: Iterable[Network]) -> Network | None:
+    def next_free(self, cluster: Network, last_assigned: Iterable[Network]) -> Network | None:
         """Returns the next free node range in `cluster`, or None if all are taken.
 
-        `last` holds the most recently assigned range of each IP family. The search begins after that range
-        and wraps around. This reuses a range as late as possible, since a deleted node's pods may still run.
+        `last_assigned` has the most recently assigned range of each IP family. The search begins after it and
+        wraps around. This reuses a range as late as possible, since a deleted node's pods may still run.
         """
         if cluster in self._full:
             return None
@@ -72,8 +72,9 @@ class TakenRanges:
         base = int(cluster[0])
         end = int(cluster[-1])
         size = 1 << (cluster.max_prefixlen - prefix)
-        after = next((int(each[0]) // size * size + size for each in last if each[0] in cluster), base)
-        for start in (after, base):
+        last_starts = (int(each[0]) for each in last_assigned if each[0] in cluster)
+        after_last = next((first // size * size + size for first in last_starts), base)
+        for start in (after_last, base):
             while start <= end:
                 taken_until = self._taken_until(cluster.version, start, start + size - 1)
                 if taken_until < start:

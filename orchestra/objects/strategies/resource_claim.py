@@ -1,8 +1,8 @@
 """The API strategy for ResourceClaim: its rules for writes, and how it is printed.
 
 A ResourceClaim is a request for devices, which pods refer to in spec.resourceClaims (dynamic resource
-allocation). The base class in `strategy.py` documents each attribute and hook of a strategy. That module also
-imports this one on demand, and reads the variable `STRATEGY`.
+allocation). The base class in `strategy.py` documents each attribute and hook of a strategy. `strategy.py`
+imports this module on demand, and reads `STRATEGY`.
 """
 
 from orchestra.objects.defaults import set_device_claim_defaults
@@ -25,7 +25,7 @@ DOCS = {
         "reservedFor": "The pods that can use the devices.",
     },
 }
-_RESERVED_MAX = 256
+_RESERVED_FOR_ENTRIES_MAX = 256
 
 
 class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
@@ -60,8 +60,8 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     ) -> None:
         """Checks the status. An allocation can be added or removed, but not replaced in one write."""
         status = new.status
-        if len(status.reservedFor) > _RESERVED_MAX:
-            errors.too_many("status.reservedFor", len(status.reservedFor), _RESERVED_MAX)
+        if len(status.reservedFor) > _RESERVED_FOR_ENTRIES_MAX:
+            errors.too_many("status.reservedFor", len(status.reservedFor), _RESERVED_FOR_ENTRIES_MAX)
         seen = set[str]()
         for index, consumer in enumerate(status.reservedFor):
             path = f"status.reservedFor[{index}]"

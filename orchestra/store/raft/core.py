@@ -61,7 +61,9 @@ class RaftCore:
         """
         log = RaftLog(restored.hard_state, restored.mark, restored.entries, restored.applied)
         hard_state = restored.hard_state
-        self._state = RaftState(settings, rng, log, hard_state.term, hard_state.vote, hard_state)
+        self._state = RaftState(
+            settings, rng, log, term=hard_state.term, vote=hard_state.vote, saved_hard_state=hard_state
+        )
         if log.last_term > hard_state.term:
             raise ValueError(
                 f"the log has an entry of term {log.last_term}, the hard state is of {hard_state.term}"
@@ -102,6 +104,7 @@ class RaftCore:
             # A request that is part of a leadership transfer is handled even while the leader is alive.
             if not message.transfer and election.has_live_leader(state):
                 return False
+            # `pre` marks a pre-vote (thesis §9.6), which does not change this member's term.
             if not message.pre:
                 # The election timeout keeps running: only a leader's message or a granted vote restarts it.
                 become_follower(state, message.term, NO_NODE, keep_timer=True)
@@ -139,6 +142,7 @@ class RaftCore:
                     snapshots.handle_chunk(state, message)
             case AppendResponse() if state.is_leader:
                 replication.handle_append_response(state, message)
+                # `transferee` is the target of a leadership transfer in progress. It may have caught up now.
                 if state.transferee == message.frm:
                     transfer.send_timeout_now(state)
             case HeartbeatResponse() if state.is_leader:
@@ -201,7 +205,7 @@ class RaftCore:
         is_active = {node: progress.recent_active for node, progress in state.followers.items()}
         is_active[state.node] = True
         for progress in state.followers.values():
-            # A follower's `is_healthy` also counts activity in the period that ends now.
+            # With `previously_active`, the follower still counts as active during the next period.
             progress.previously_active = progress.recent_active
             progress.recent_active = False
         return vote_result(state.log.configuration, is_active) is True
@@ -274,7 +278,7 @@ class RaftCore:
         election.handle_busy_peer(self._state, node, term)
 
     def report_unreachable(self, node: int) -> None:
-        """Reports that messages to `node` may have been lost. A leader goes back to probing its log."""
+        """Reports that messages to `node` may have been lost. A leader then probes `node`'s log again."""
         progress = self._state.followers.get(node)
         if progress is not None and progress.state is ProgressState.REPLICATE:
             progress.become_probe()

@@ -15,8 +15,8 @@ The leader has a `Progress` for each follower, like etcd's tracker.Progress:
   follower needs entries that were compacted, and gets a snapshot instead.
 - `must_send` asks for an append message even without new entries, to learn what the follower has.
 - `commit_sent` is the commit index in the last append message, capped at that message's last log index.
-- `recent_active` is set by each response, and reset once per election timeout. `is_active` is true if it is
-  set, or was set before the last reset.
+- `recent_active` is set by each response, and reset once per election timeout. `is_active` is true if the
+  follower has responded within the last one or two election timeouts.
 
 Sources: the Raft paper, §5.3 and §5.4.2; Ongaro's thesis, §10.2 (pipelining).
 """
@@ -142,6 +142,7 @@ def _handle_refusal(state: RaftState, progress: Progress, message: AppendRespons
     if message.index != progress.next - 1:
         # This refuses an older probe.
         return
+    # The follower may have lost the entries that it had only in memory, for example in a restart.
     progress.received = 0
     last_common = message.hint_index
     if message.hint_term:

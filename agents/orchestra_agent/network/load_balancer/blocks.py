@@ -46,7 +46,7 @@ def add(blocks: Blocks, prefix: bytes, bits: int) -> None:
 
 def difference(blocks: Blocks, others: Blocks) -> Blocks:
     """Returns the addresses of `blocks` that are not in `others`."""
-    return {prefix: left for prefix, bits in blocks.items() if (left := bits & ~others.get(prefix, 0))}
+    return {prefix: kept for prefix, bits in blocks.items() if (kept := bits & ~others.get(prefix, 0))}
 
 
 def intersection(blocks: Blocks, others: Blocks) -> Blocks:

@@ -58,7 +58,7 @@ async def _refuses(host: str, port: int, sources: Collection[str], connect_s: fl
                     probe.bind((source, 0))
             result = probe.connect_ex((host, port))
             if result == errno.EINPROGRESS:
-                await _writable(probe, connect_s)
+                await _wait_until_writable(probe, timeout_s=connect_s)
                 # Read the result even after a timeout: a busy event loop may run the timer first, although
                 # the answer came in time.
                 result = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
@@ -67,13 +67,13 @@ async def _refuses(host: str, port: int, sources: Collection[str], connect_s: fl
     return result == errno.ECONNREFUSED
 
 
-async def _writable(probe: socket.socket, seconds: float) -> None:
+async def _wait_until_writable(probe: socket.socket, timeout_s: float) -> None:
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
     loop.add_writer(probe.fileno(), ready.set)
     try:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(timeout_s):
                 await ready.wait()
     finally:
         loop.remove_writer(probe.fileno())

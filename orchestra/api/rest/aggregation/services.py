@@ -1,9 +1,9 @@
 """The aggregation layer's view of APIServices, which delegate an API to an extension API server.
 
 The REST server asks the `Aggregator` whether a request belongs to such an aggregated API, and has it forward
-the request. It also provides each extension server's *documents*: its discovery information and its OpenAPI
-schemas. An APIService may take over an API that the master (this control plane server) otherwise serves
-itself, such as metrics.k8s.io or a custom kind.
+the request. The `Aggregator` also provides each extension server's *documents*: its discovery information and
+its OpenAPI schemas. An APIService may take over an API that the master (this control plane server) otherwise
+serves itself, such as metrics.k8s.io or a custom kind.
 
 A `RestCall` is one request, and its `target` has what the method and the URL name: the verb, the resource and
 so on. A *route* (`RestRoute`) describes one resource of the REST API, and has its handlers by verb.
@@ -96,6 +96,7 @@ class Aggregator:
     ) -> RestRoute:
         """Returns a route that proxies the request. `local_handler` is the master's own handler for it."""
         target = call.target
+        # The attribute exists only if the master has a route of its own for the request.
         local_route = getattr(call, "route", None)
 
         async def answer(call: RestCall) -> HttpResponse | None:
@@ -139,7 +140,8 @@ class Aggregator:
         try:
             await proxy.forward(call, await self._outbound.pools(), service, is_stream=is_stream)
         except Unavailable:
-            if service.metadata.name != METRICS_API_SERVICE or call.request.has_begun:
+            has_response_begun = call.request.has_begun
+            if service.metadata.name != METRICS_API_SERVICE or has_response_begun:
                 raise
             return await local_handler(call)
         return None

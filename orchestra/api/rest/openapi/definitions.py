@@ -132,9 +132,9 @@ class Definitions:
         # The custom kinds that have been referred to. The dictionary serves as an ordered set.
         self._custom_versions: dict[CustomVersion, None] = {}
         # The other definitions that have been referred to, by name. Each is either finished JSON, or a pair:
-        # the message to derive it from, and the kind under which to look up the message's descriptions.
+        # the message to derive it from, and the kind whose documentation is searched first for descriptions.
         self._referenced: dict[str, Json | tuple[Schema, Resource | None]] = {}
-        # The (apiVersion, kind) of each message that has been referred to as a kind.
+        # The (apiVersion, kind) of each message that `kind_ref` has returned a reference to.
         self._types: dict[Schema, tuple[str, str]] = {}
 
     def fixed_ref(self, name: str) -> Json:
@@ -268,8 +268,8 @@ class Definitions:
             return {**extra_keys, "type": "array", "items": self._extend(value, atomic)}
         if field.is_map:
             return {**extra_keys, **atomic, "type": "object", "additionalProperties": value}
-        # Kubernetes' JSON has such a scalar even when it is unset, with its zero value. In Go, it is not a
-        # pointer (`plain`) and has no `omitempty` (`always_written`).
+        # A scalar that in Go is not a pointer (`plain`) and has no `omitempty` (`always_written`) appears in
+        # Kubernetes' JSON even when it is unset, with its zero value.
         has_zero_default = field.plain and field.always_written and "type" in value
         if self.major == 3 and (field.key_default or has_zero_default):
             # `key_default` is set for a list-map key that has a default, such as a port's protocol ("TCP").
@@ -349,6 +349,7 @@ def _merge_extensions(field: Field) -> Iterable[tuple[str, object]]:
             list_type = "atomic"
         yield "x-kubernetes-list-type", list_type
         yield "x-kubernetes-list-map-keys", list(field.map_keys)
+    # The keys are patch strategies of a strategic merge patch. Each value tells whether the field has it.
     strategies = {
         "merge": field.merge_key or field.merge_set,
         "retainKeys": field.retain_keys,

@@ -209,7 +209,7 @@ class PodCidrAllocator:
                 block = self._taken.first_free_of(cluster_range, candidates=preferred)
                 if block is None:
                     # This searches the whole cluster range, beginning after the range that was assigned last.
-                    block = self._taken.next_free(cluster_range, last=self._last.values())
+                    block = self._taken.next_free(cluster_range, last_assigned=self._last.values())
                     if block is None:
                         break
                     self._last[cluster_range.version] = block

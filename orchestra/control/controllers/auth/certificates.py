@@ -29,7 +29,7 @@ from orchestra.objects.kinds import (
     ApiObject,
 )
 from orchestra.objects.pods.token_volume import ROOT_CA
-from orchestra.objects.strategies import certificate_signing_request as requests
+from orchestra.objects.strategies import certificate_signing_request as csr
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 from orchestra.pb.certificates import CertificateSigningRequest
@@ -41,7 +41,7 @@ _RETENTION_NS: Final = 86400 * NS_PER_SECOND
 
 
 class Authority(Protocol):
-    """The cluster's certificate authority. It also signs the tokens in ServiceAccount token Secrets."""
+    """The cluster's certificate authority. `token_secrets.py` also uses it to sign ServiceAccount tokens."""
 
     def notify(self, method: Callable[[], None]) -> None:
         """Subscribes a bound method to possible changes of the CA. Only a weak reference to it is kept."""
@@ -60,16 +60,16 @@ class Authority(Protocol):
         ...
 
     async def token_key(self) -> str:
-        """Returns the id of the key that signs new tokens. Raises: ApiError."""
+        """Returns the id of the private key that signs new tokens. Raises: ApiError."""
         ...
 
     def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
-        """Signs a token for the ServiceAccount with the key of this id. The token is bound to the Secret."""
+        """Signs a ServiceAccount token that is bound to the Secret. `key` is the result of `token_key`."""
         ...
 
 
 class SigningReconciler:
-    """Signs approved CertificateSigningRequests, and deletes old ones. Its keys are their names."""
+    """Signs approved CertificateSigningRequests, and deletes old ones. Its queue holds their names."""
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
@@ -117,22 +117,22 @@ class SigningReconciler:
         try:
             updated.status.certificate = await self._authority.sign(request)
         except (AlreadyExists, BadRequest, NotSupported, PreconditionFailed) as error:
-            requests.add_condition(updated, requests.FAILED, "SignerValidationFailure", error.message, now_ns)
+            csr.add_condition(updated, csr.FAILED, "SignerValidationFailure", error.message, now_ns)
         return updated
 
 
 def _awaits_signature(request: CertificateSigningRequest) -> bool:
     # CLIENT_SIGNER is kubernetes.io/kube-apiserver-client, the only signer that Orchestra implements.
     return (
-        request.spec.signerName == requests.CLIENT_SIGNER
-        and requests.has_condition(request, requests.APPROVED)
-        and not requests.has_condition(request, requests.DENIED, requests.FAILED)
+        request.spec.signerName == csr.CLIENT_SIGNER
+        and csr.has_condition(request, csr.APPROVED)
+        and not csr.has_condition(request, csr.DENIED, csr.FAILED)
         and not request.status.certificate
     )
 
 
 class RootCaReconciler:
-    """Maintains the ConfigMap kube-root-ca.crt in each namespace. The keys are the names of namespaces.
+    """Maintains the ConfigMap kube-root-ca.crt in each namespace. Its queue holds the names of namespaces.
 
     In kube-system it also maintains extension-apiserver-authentication (`EXTENSION_SETTINGS`), from which
     aggregated API servers learn how to authenticate their callers.
@@ -147,7 +147,6 @@ class RootCaReconciler:
         self.informers = (self._namespaces, self._config_maps)
         for informer in self.informers:
             informer.subscribe(self._changed)
-        # This subscribes to changes of the CA.
         authority.notify(self._authority_changed)
 
     def all_keys(self) -> list[str]:

@@ -37,7 +37,7 @@ class RevisionHistory:
     ) -> None:
         self._writes = writes
         self._dependents = Dependents(context, kind, CONTROLLER_REVISION, queue, writes)
-        # The informer of ControllerRevisions. The controller includes it in its `informers` attribute.
+        # The informer of ControllerRevisions.
         self.cache = self._dependents.cache
 
     async def ensure(self, owner: apps.StatefulSet | apps.DaemonSet) -> list[apps.ControllerRevision]:
@@ -68,8 +68,8 @@ class RevisionHistory:
     ) -> None:
         """Deletes old revisions beyond spec.revisionHistoryLimit.
 
-        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions that must stay,
-        because existing or future pods use them.
+        `history` is the result of `ensure`. `in_use` has the revisions that must stay because pods use them.
+        A StatefulSet identifies them by name, and a DaemonSet by the hash of their template.
         """
         for revision in revisions_to_delete(history, in_use, owner.spec.revisionHistoryLimit):
             # With `unchanged`, the delete has the revision's resourceVersion as a precondition. `unless_gone`

@@ -6,8 +6,8 @@ computes its Kubernetes CEL cost. `first_argument_scan_cost` is proportional to 
 type `A` stands for any CEL type. COMPARABLE lists the scalar types, including timestamps and durations.
 
 Besides Kubernetes' cost limit, Orchestra gives each evaluation a budget of CPU time and memory, called
-"work". `run.charge_work(n)` spends n units of it, and `run.charge_string(n)` spends the amount for a string
-of n characters. Both raise an error once the budget is used up.
+"work". `run` is the current evaluation: `run.charge_work(n)` spends n units of its work, and
+`run.charge_string(n)` the amount for a string of n characters. Both raise an error once none is left.
 """
 
 import math

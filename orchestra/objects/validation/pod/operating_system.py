@@ -19,7 +19,7 @@ _WINDOWS_USER = re.compile(
     r"(?:(?:[^\\/:*?\"<>|.][^\\/:*?\"<>|]{0,14}|[a-zA-Z0-9][-.a-zA-Z0-9]{0,254})\\)?"
     r"(?![. ]+$)[^\"/\\:;|=,+*?<>@\[\]]{1,104}"
 )
-_CREDENTIALS_BYTES_MAX = 64 * 1024
+_GMSA_SPEC_BYTES_MAX = 64 * 1024
 
 
 def validate_operating_system(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
@@ -65,12 +65,12 @@ def _validate_windows_options(
 ) -> None:
     # Each call runs the function on the named field if it is set. The function returns the problem, or None.
     errors.check_if_set(path, options, "gmsaCredentialSpecName", names.dns_subdomain)
-    errors.check_if_set(path, options, "gmsaCredentialSpec", _credentials_problem)
+    errors.check_if_set(path, options, "gmsaCredentialSpec", _gmsa_spec_problem)
     errors.check_if_set(path, options, "runAsUserName", _user_problem)
 
 
-def _credentials_problem(text: str) -> str | None:
-    return None if 0 < len(text.encode()) <= _CREDENTIALS_BYTES_MAX else "must have from 1 byte to 64 KiB"
+def _gmsa_spec_problem(text: str) -> str | None:
+    return None if 0 < len(text.encode()) <= _GMSA_SPEC_BYTES_MAX else "must have from 1 byte to 64 KiB"
 
 
 def _user_problem(text: str) -> str | None:

@@ -75,8 +75,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
 
-# In `node.directory`, the spawner's tmpfs: the folder of the mounts that `stage` makes and `build` moves into
-# the root.
+# The staging directory. It is below `node.directory`, which is the spawner's tmpfs.
 _STAGE = "stage"
 _STAGED = ("/proc", "/sys", "/dev/pts")
 
@@ -98,7 +97,8 @@ def stage(node: NodeRootfs, config: ProcessConfig) -> None:
         mount("/sys" if security["privileged"] else node.sysfs, f"{staging}/sys", "", MS_BIND | MS_REC)
         mount("devpts", f"{staging}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, DEVPTS_OPTIONS)
         _stage_host_mounts(node)
-    # Unless its procMount is Unmasked, the container sees some kernel files read-only, and others as empty.
+    # Unless its procMount is Unmasked, the container sees the paths in `node.read_only` read-only, and those
+    # in `node.masked` as empty. They are OCI's readonlyPaths and maskedPaths.
     if security["unmasked"]:
         return
     for path in node.read_only:
@@ -117,6 +117,7 @@ def build(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[tuple
             node, config["layers"], _upper_directory(pod, config, node.image_upper_in_memory)
         )
         if config["no_devices_in_volumes"]:
+            # This adds nodev to the root and to all mounts below it.
             syscalls.restrict_mounts(root, target=root, flag=MS_NODEV)
         mount(f"{node.directory}/{_STAGE}/proc", f"{root}/proc", "", MS_MOVE)
         volumes = image_mounts.mount_all(node, pod, config)
@@ -157,6 +158,7 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
         # For a confined container, `mount_cgroups` mounts a new sysfs instead.
         if path != "/sys" or not security["confined"]:
             mount(f"{node.directory}/{_STAGE}{path}", root + path, "", MS_MOVE)
+    # `own_network` means that the pod has its own network namespace.
     if pod.own_network and not security["confined"]:
         _mount_pod_network_devices(node, root)
     mount("/dev/shm" if pod.host_ipc else f"{pod.path}/shm", f"{root}/dev/shm", "", MS_BIND)
@@ -225,7 +227,8 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
         if path in pod.files:
             # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
             continue
-        # Orchestra may be installed below /tmp or /run. Those are empty here, so create the mount point.
+        # `program_directories` are where Orchestra is installed below /tmp or /run. Those two are empty here,
+        # so create the mount point.
         if path in node.program_directories:
             os.makedirs(root + path, exist_ok=True)
         mount(staged, root + path, "", MS_MOVE)
@@ -245,7 +248,7 @@ def make_read_only(node: NodeRootfs, config: ProcessConfig) -> None:
     if security_of(config)["read_only"]:
         # Unless the root is one mount, /tmp and /run are mounts of their own, which become read-only too.
         is_one_mount = _is_overlay(node, config) and (node.has_node_layer or _has_own_layers(config))
-        volumes = {target.rstrip("/") for _, target, *_ in config["mounts"]}
+        volumes = {target.rstrip("/") for _source, target, *_ in config["mounts"]}
         volumes.update(config["image_volumes"])
         mounted = [path for path, _ in PRIVATE_DIRECTORIES if not is_one_mount and path not in volumes]
         # A remount clears the flags that it does not name.
@@ -279,7 +282,7 @@ def _pivot(root: str) -> bool:
 
 
 def _cover_private(node: NodeRootfs, root: str) -> None:
-    """Mounts empty directories over /tmp, /run and hidden paths, if the node's layer does not hide them."""
+    """Mounts empty directories over /tmp, /run and hidden paths, and mounts a new /dev."""
     for path, mode in (*PRIVATE_DIRECTORIES, *((path, 0o711) for path in node.hidden)):
         if os.path.isdir(root + path):
             mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")

@@ -27,6 +27,7 @@ from orchestra.pb import storage
 
 # These are annotations of a volume. The value of CLAIM_DELETED is what `claim_deleted_value` returns.
 CLAIM_DELETED: Final = "orchestra.dev/claim-deleted"
+# It is present if the controller, and not a user, has set the volume's claimRef.
 BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
 
 # The type, reason and message of an event.
@@ -80,7 +81,7 @@ def plan_volume(
     if claim is None and has_delete_policy and is_erasing_allowed(volume):
         return _erase(volume, nodes, now_ns)
     if volumes.ERASE in metadata.annotations:
-        # The erasing is called off, for example because the reclaim policy has changed.
+        # Cancel the erasure. Its conditions no longer hold, for example after a change of the reclaim policy.
         return BinderStep("update", without_annotations(volume, volumes.ERASE, volumes.ERASED_ON))
     if (is_provisioned or claim is not None) and not (is_protected or is_deleted):
         return BinderStep("update", with_finalizer(volume, volumes.VOLUME_PROTECTION))
@@ -113,7 +114,7 @@ def _why_kept(volume: storage.PersistentVolume) -> str:
 
 
 def _location_phrase(volume: storage.PersistentVolume) -> str:
-    """Returns the end of a sentence with the location of the data, or "" if the volume is not provisioned."""
+    """Returns " in FOLDER on node NODE" for a message, or "" unless Orchestra has provisioned the volume."""
     node = volumes.node_of(volume)
     return f" in {volumes.home_of(volume)} on node {node}" if node else ""
 
