@@ -4,7 +4,7 @@ A master is Orchestra's server: it has the key-value store, the API, and the "co
 the scheduler, the controllers, and the code that talks to the node agents (Orchestra's kubelets). A master
 that stays one process runs all of these itself. A master that splits keeps the store, and starts child
 processes for the control plane and the API. With `--processes=auto`, the number of processes follows from the
-machine's resources, and the split waits until the cluster has `split_nodes` nodes.
+machine's resources, and the split waits until the number of nodes reaches the setting `split_nodes`.
 
 `run.py` starts `run_control_plane`. See docs/processes.md.
 
@@ -117,15 +117,16 @@ async def run_control_plane(parts: MasterParts) -> None:
         return
     # Until the cluster is large enough, this process runs the control plane itself. It does so in a separate
     # supervisor (a group of tasks that restart after a crash), so that it can be stopped at the split.
-    async with Supervisor("own-plane") as own:
+    async with Supervisor("own-plane") as supervisor:
         node_count, _ = await _count_nodes(store)
         is_small = node_count < settings.split_nodes
         if is_small:
-            own.start("control-plane", (await load_runner(parts)).run)
+            supervisor.start("control-plane", (await load_runner(parts)).run)
             await _wait_for_node_count(store, settings.split_nodes)
         parent = await import_in_thread("orchestra.master.processes.parent")
+        stop = supervisor.stop if is_small else None
         # `Parent` runs the child processes: one for the control plane, and `count` - 2 API servers.
-        await parent.Parent(parts, count, stop_local_control_plane=own.stop if is_small else None).run()
+        await parent.Parent(parts, count, stop_local_control_plane=stop).run()
 
 
 async def _count_nodes(store: Store) -> tuple[int, int]:

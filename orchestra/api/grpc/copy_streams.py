@@ -74,8 +74,8 @@ async def stream_command(
     session = hub.session(node)
     if session is None:
         raise Unavailable(f'the agent of node "{node}" is not connected')
-    # `has_images` means that the agent can list, pull and remove container images on request. It serves as a
-    # version check here, because that feature and CopyCommands came in the same release, after 0.3.0.
+    # Agents do not announce support for CopyCommands. It came in the same release as support for managing
+    # container images, which they do announce (`has_images`).
     supports_copy_commands = session.has_images
     if not supports_copy_commands:
         raise BadRequest(f'the agent of node "{node}" is too old for volumes (0.3.0): upgrade it')
@@ -92,6 +92,7 @@ async def stream_command(
         yield streams.StreamInput(end=True).SerializeToString()
 
     # `open_stream` asks the agent to open a gRPC stream to the leader, and yields the agent's messages on it.
+    # `description` names the stream in error messages.
     outputs = open_stream(
         hub, session, description="volume's data", make_open_message=make_open_message, inputs=inputs()
     )

@@ -47,7 +47,8 @@ class Forwarding:
         self._channel_tls: Tls | None = None
         self._name = name
         self._leader = leader
-        # Returns the address of this master's control plane process if that is another process, or else "".
+        # Returns the address of this master's control plane process, or "" if that is this process. The gRPC
+        # server replaces this function if the control plane runs in another process.
         self.own_control_plane: Callable[[], str] = lambda: ""
         # The address that `_channel` connects to.
         self._address = ""
@@ -55,7 +56,7 @@ class Forwarding:
         # The number of calls on each channel. A channel to an earlier leader closes with its last call.
         self._calls: dict[Channel, int] = {}
         self._closed = False
-        # The interval and the timeout of the pings that detect a dead connection.
+        # The interval and the timeout of the HTTP/2 pings that detect a dead connection.
         self._keepalive = SESSION_KEEPALIVE
         # The copies that `sibling` has made.
         self._siblings: list[Forwarding] = []
@@ -79,11 +80,11 @@ class Forwarding:
         Raises: Unavailable when there is no leader, it cannot be reached, or this master has just become it.
         """
         channel = await self._acquire(context)
-        left = _time_left(context)
+        seconds_left = _time_left(context)
         try:
             response: bytes = await channel.unary_unary(method)(
                 request,
-                timeout=UNARY_SECONDS_DEFAULT if left is None else left,
+                timeout=UNARY_SECONDS_DEFAULT if seconds_left is None else seconds_left,
                 metadata=self._metadata(),
             )
             return response
@@ -218,9 +219,9 @@ class Forwarding:
         return channel
 
     async def _release(self, channel: Channel) -> None:
-        left = self._calls.get(channel, 0) - 1
-        if left > 0:
-            self._calls[channel] = left
+        other_calls = self._calls.get(channel, 0) - 1
+        if other_calls > 0:
+            self._calls[channel] = other_calls
             return
         if self._calls.pop(channel, None) is not None and channel is not self._channel:
             await channel.close()

@@ -34,10 +34,10 @@ async def keep_service_awake(
     service: str,
     leader_changed: Callable[[], Awaitable[None]] | None = None,
 ) -> AsyncIterator[None]:
-    """Waits until the Service has a ready endpoint, and keeps its pods awake while the block runs.
+    """Waits until the Service has a ready endpoint, and prevents scaling to zero while the block runs.
 
     The caller must set a timeout. If the leader rejects the request, that is only logged, and the block runs
-    even without a ready endpoint. `leader_changed` returns when another master becomes the leader.
+    even without a ready endpoint. `leader_changed()` must wait until another master becomes the leader.
     """
     request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=service))
     ready = asyncio.Event()

@@ -1,7 +1,7 @@
-"""The REST handlers for get and list of stored objects, and the query parameters shared with watches.
+"""The REST handlers for get and list of objects in the store, and the query parameters shared with watches.
 
-`routes.py` registers the handlers for every stored kind. Objects stay serialized as protobuf from the store
-to `rendering.py`, which converts them to the client's format. A revision is a resourceVersion as a number.
+`routes.py` registers the handlers. Objects stay serialized as protobuf from the store to `rendering.py`,
+which converts them to the client's format. A revision is a resourceVersion as a number.
 
 `call.target` has the namespace and the name from the URL, and `call.resource` is the resource in the URL's
 API version. The store keeps the objects of all versions of a resource in one form, `call.resource.stored`.
@@ -35,7 +35,7 @@ def selector_arguments(call: RestCall) -> dict[str, Any]:
     """Returns the request's selectors as the ObjectStore's keyword arguments. Raises: BadRequest."""
     resource = call.resource
     text = call.query.text("fieldSelector")
-    # Every request about a collection has these parameters validated, even if its verb does not use them.
+    # Reject a malformed or empty number, even if the request's verb does not use the parameter.
     for name in ("limit", "timeoutSeconds"):
         if call.query.number(name) is None and name in call.query:
             raise BadRequest(f"the parameter {name} has to be a whole number, and is empty")
@@ -44,7 +44,7 @@ def selector_arguments(call: RestCall) -> dict[str, Any]:
         by_name = f"metadata.name={call.target.name}"
         text = f"{by_name},{text}" if text else by_name
     if text:
-        # The stored kind may have other names for the fields than the requested API version.
+        # Translate the field names of the requested API version to those of the stored form.
         text = resource.stored_selector(text)
         check_selectable(resource, parse_field_selector(text))
     labels, fields = parse_selectors(resource.stored, call.query.text("labelSelector"), text)
@@ -110,9 +110,8 @@ class ReadHandlers:
             continue_=token,
             revision=revision,
             exact=exact,
-            # As in Kubernetes, a continue token that is too old is rejected.
+            # A continue token expires after five minutes, even if its revision has not been compacted.
             expiring=True,
-            # The API version in which to return custom objects.
             form=renderer.conversion_target,
             **selector_arguments(call),
         )

@@ -24,6 +24,7 @@ from orchestra.pb import custom
 if TYPE_CHECKING:
     from orchestra.objects.printers.description import Description
 
+# Splits a camelCase name into words: baseURL into "base" and "URL".
 _WORDS = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^A-Za-z]+")
 # The words that kubectl's `describe` prints in capitals.
 _ACRONYMS = ("API", "URL", "UID", "OSB", "GUID")
@@ -33,6 +34,7 @@ class CustomPrinter(Strategy[ParsedObject]):
     """Prints the objects of one version of a custom kind. It implements no defaulting or validation."""
 
     def __init__(self, kind: CustomKind, wide: bool) -> None:
+        # `Columns` adds a first column for the name, and one for the age if the list is empty.
         self._table = Columns(
             [
                 Column(type=each.type, name=each.name, jsonPath=each.json_path, priority=each.priority)
@@ -55,7 +57,7 @@ class CustomPrinter(Strategy[ParsedObject]):
         return [format_cell_value(cells[index]) for index in self._shown]
 
     def describe(self, out: "Description", obj: ParsedObject, related: Sequence[ApiObject]) -> None:
-        """Writes the output of `describe`. It needs no `related` objects."""
+        """Writes the output of `describe`, from `obj` alone."""
         out.field("Name", obj.metadata.name)
         out.field("Namespace", obj.metadata.namespace)
         out.labels("Labels", obj.metadata.labels)

@@ -2,8 +2,9 @@
 
 `why` explains why an object is not healthy, and `doctor` looks for problems in a whole cluster. The control
 plane's elected server (the leader) explains an object as a tree of "steps", such as Ingress, Service, pod and
-container. Each step has a state, a text, events and advice. Its `depth` in the tree is 0 for the object
-itself. The steps contain no logs: this module requests those separately, with the user's permissions.
+container. Each step has a reference to its object (`ref`), a state, a text, events and advice. Its `depth` in
+the tree is 0 for the explained object. The steps contain no logs: this module requests those separately, with
+the user's permissions. A `Session` holds the options and the API client of the running command.
 """
 
 import asyncio
@@ -51,7 +52,7 @@ def ref_of(obj: ApiObject) -> pb.Ref:
 
 
 async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:
-    """Adds the last lines of each container that an explanation points to."""
+    """Returns an explanation's steps, with the last log lines of the containers that they name."""
     # `session.gather` runs the requests, and returns their results in order, like `asyncio.gather`.
     logs = await session.gather(_log_of(session, step) for step in explanation.steps)
     return Diagnosis(explanation.steps, logs)

@@ -1,7 +1,8 @@
 """The methods of `Client` for authentication, authorization, and the cluster's CA and encryption keys.
 
 A master is a control plane process. An authority is a certificate authority (CA). An open cluster has neither
-TLS nor authentication, and a secure cluster has both.
+TLS nor authentication, and a secure cluster has both. The cluster's "keys" (its keyring) are the CAs' private
+keys and the keys for tokens and Secrets.
 """
 
 from collections.abc import Sequence
@@ -37,7 +38,10 @@ class SecurityCalls:
     async def _call_method(
         self, name: str, request: Any, *, write: bool = False, timeout: float | None = None
     ) -> Any:
-        """Calls the unary method `name`, which is SERVICE/METHOD. `write` means unsafe to repeat."""
+        """Calls a unary method, such as "Reviews/WhoAmI".
+
+        `write` means that the call must not be retried if the server may already have executed it.
+        """
         service, _, method = name.partition("/")
 
         def choose(endpoint: Endpoint) -> Any:
@@ -156,7 +160,11 @@ class SecurityCalls:
     async def create_user(
         self, name: str, groups: Sequence[str] = (), *, ttl_seconds: int = 0, public_key: bytes = b""
     ) -> pb.CreateUserResponse:
-        """Creates a user. Returns its token, and with `public_key` its certificate. Raises: AlreadyExists."""
+        """Creates a user, and returns its token. Raises: AlreadyExists.
+
+        ttl_seconds: the lifetime of its credentials; 0 for no limit.
+        public_key: the user's P-256 key, as a compressed point. If set, the user also gets a certificate.
+        """
         request = pb.CreateUserRequest(
             name=name, groups=groups, ttl_seconds=ttl_seconds, public_key=public_key
         )
@@ -229,8 +237,8 @@ class SecurityCalls:
     async def join_master(self, name: str, public_key: bytes, *, timeout: float | None = None) -> trust.Trust:
         """Fetches the cluster's keys for a new master, for `orchestra master --join`.
 
-        The result has the CA certificates, and one copy of the keyring for each master, which only that
-        master can decrypt. The keyring has the CAs' private keys and the keys for tokens and Secrets.
+        `name` and `public_key` are the new master's. The result has the CA certificates, and one copy of the
+        keyring for each master, which only that master can decrypt.
         """
         answer: trust.Trust = await self._call_method(
             "Access/JoinMaster", identity.JoinRequest(name=name, public_key=public_key), timeout=timeout

@@ -60,12 +60,13 @@ class FrontServices:
         self._services = context.informers.of(SERVICE)
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._cidrs = context.informers.of(SERVICE_CIDR)
+        # The caches that a controller which uses this class has to wait for.
         self.informers = (self._services, self._slices, self._cidrs)
 
     @property
     def has_pool(self) -> bool:
         """Whether the cluster has a pool of IPs that Orchestra itself assigns to LoadBalancer Services."""
-        # Orchestra records the pool on the default ServiceCIDR, whose name is KUBERNETES ("kubernetes").
+        # The pool is stored in an annotation of the default ServiceCIDR, which is named "kubernetes".
         default = self._cidrs.get("", KUBERNETES)
         return default is not None and bool(ranges_of(default).pool)
 
@@ -211,9 +212,9 @@ def _desired_slices(
         for node in nodes:
             ports_by_node.setdefault((node.name, node.addresses), []).append((port_name, node.port))
     if service.spec.type == "LoadBalancer":
-        # As with MetalLB, one of the nodes with an endpoint attracts the traffic for the Service's IP, on all
-        # ports. It would refuse connections to a port that it does not serve. So only the nodes that serve
-        # the most ports become endpoints.
+        # As with MetalLB, one node with an endpoint announces the Service's IP, and so gets the traffic for
+        # all its ports. It would refuse connections to a port that it does not serve. So only the nodes that
+        # serve the most ports become endpoints.
         most = max(map(len, ports_by_node.values()), default=0)
         ports_by_node = {node: ports for node, ports in ports_by_node.items() if len(ports) == most}
     slices: dict[str, discovery.EndpointSlice] = {}

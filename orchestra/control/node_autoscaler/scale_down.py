@@ -41,8 +41,7 @@ SAFE_VOLUMES: Final = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volu
 SCALE_DOWN_DISABLED: Final = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
 # One plan examines at most this many nodes that have movable pods and were not unneeded in the last plan.
 CANDIDATES_MAX: Final = 50
-# How long an empty node stays cordoned before its removal, since a binding in flight may still put a pod on
-# it.
+# How long an empty node stays cordoned before its removal: a binding in flight may still put a pod on it.
 SETTLE_SECONDS: Final = 2
 
 
@@ -106,7 +105,7 @@ class ScaleDownPlanner:
                 first.append(name)
             else:
                 others.append(name)
-        # `plan_number` grows with each plan, so `rounds` successive plans examine all of `others`.
+        # `others` is split into `rounds` batches. `plan_number` counts the plans, so each takes the next one.
         self._plan.rounds = max(1, math.ceil(len(others) / CANDIDATES_MAX))
         start = self._cluster.plan_number % self._plan.rounds * CANDIDATES_MAX
         # Empty nodes come first. Within both groups, the last plan's unneeded nodes come first, so that the
@@ -118,8 +117,8 @@ class ScaleDownPlanner:
         """Checks whether a ready, uncordoned node is unneeded, and starts its drain if it is overdue."""
         name = name_of(node)
         shape = self._shapes[shape_name(node)]
-        # `needed` has the nodes to which the model has assigned pending or moved pods. `kept` has the nodes
-        # that must stay even if they are idle. `scale_up.py` may already have added some.
+        # `needed` has the nodes to which the model has assigned pending or moved pods. `kept` maps the nodes
+        # that must stay even if they are idle to the reason. `scale_up.py` may already have added some.
         if (
             name in self._model.needed
             or name in self._plan.kept
@@ -132,7 +131,7 @@ class ScaleDownPlanner:
             self._remaining_nodes[shape.name] -= 1
             self._plan.unneeded.add(name)
             has_pods = bool(self._movable(node))
-            # A shape backs off for a while after the provider has failed for it.
+            # After the provider has failed for a shape, no removal of that shape's nodes begins for a while.
             may_begin = not self._cluster.record(shape).is_backing_off(self._cluster.now)
             # Only one node with pods is drained at a time: the scheduler may not place them as the model did.
             if name in self._cluster.overdue and may_begin and not (has_pods and self._is_evicting):
@@ -203,7 +202,7 @@ class ScaleDownPlanner:
             target = model.choose(pod)
             # The pod is stuck if no node takes it, or if it tolerates the cordon and still fits its old node.
             # In the second case the scheduler could put it back there after an eviction.
-            if target is None or not model.rejection_reason(pod, name):
+            if target is None or model.rejection_reason(pod, name) == "":
                 for each in pods:
                     model.place(each, name)
                 # Restoring the original Node undoes the cordon.
@@ -284,6 +283,7 @@ class ScaleDownPlanner:
         return [each for each in self._budgets.get(pod.metadata.namespace, ()) if selected_pods(each, [pod])]
 
     def _workload(self, uid: str) -> Workload | None:
+        """Returns the pod controller with this uid, such as a ReplicaSet, together with its pods."""
         owner = self._cluster.owners.get(uid)
         return None if owner is None else Workload(owner, self._model.pods_of(uid))
 

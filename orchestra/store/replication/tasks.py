@@ -15,7 +15,7 @@ class MemberTasks:
         self._on_failure = on_failure
         self._loop = asyncio.get_running_loop()
         self._running: set[asyncio.Task[None]] = set()
-        # Completes with that first exception as its result.
+        # Completes when the first task fails. The task's exception is the future's result, and is not raised.
         self.failure: asyncio.Future[BaseException] = self._loop.create_future()
 
     def start(self, work: Coroutine[None, None, None]) -> None:

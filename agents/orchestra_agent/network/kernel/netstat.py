@@ -1,7 +1,7 @@
 """Lists the machine's listening sockets from /proc/net, and finds the program that listens on a port.
 
-The node agent uses it to report programs that occupy a NodePort or a hostPort. When the node gets a new IP
-address, the agent also uses it to find the containers that listen on the old one, in order to restart them.
+The node agent (Orchestra's kubelet) uses it to report programs that occupy a NodePort or a hostPort. When the
+node gets a new IP address, the agent also uses it to find and restart containers that listen on the old one.
 
 Source: proc(5), /proc/net/tcp; the kernel's tcp_ipv4.c.
 """

@@ -67,7 +67,7 @@ class PeerPath(NamedTuple):
     # The other node's name and its InternalIP.
     node: str
     address: Ip
-    # The node's first pod CIDR, from which its VXLAN network identifier (VNI) and MAC address are derived.
+    # That node's first pod CIDR, from which its VXLAN network identifier (VNI) and MAC address are derived.
     primary_cidr: IpNetwork
     # The pod CIDR that this path leads to. A dual-stack node has two paths.
     pod_cidr: IpNetwork
@@ -86,7 +86,7 @@ class RoutingState:
     uses_tunnel: bool = False
     # The sorted names of the nodes to whose pods there is no route.
     unroutable_nodes: tuple[str, ...] = ()
-    # The MTU that new pods get, which fits all paths.
+    # The MTU that new pods get. It is small enough for the routes to all other nodes.
     mtu: int = _ETHERNET_MTU
     # Why the routes or the tunnel could not be set up; "" if they could.
     error: str = ""
@@ -155,7 +155,8 @@ class PeerRoutes:
             else:
                 tunnelled.append(path)
                 path_mtus.append(link.mtu - _VXLAN_OVERHEAD_BYTES[path.address.version])
-        mtu_min = _IPV6_MTU_MIN if layout.family(6) else 0
+        uses_ipv6 = layout.family(6) is not None
+        mtu_min = _IPV6_MTU_MIN if uses_ipv6 else 0
         tunnel_mtu = max(min([_uplink_mtu(layout, links, snapshot.routes), *path_mtus]), mtu_min)
         tunnel_error = ""
         try:
@@ -210,7 +211,8 @@ class PeerRoutes:
             allows_direct = False
             if hop is not None and hop.link in links and _can_reach(layout, address):
                 link = links[hop.link]
-                # `node.vxlan` means that the other node must be reached by VXLAN even on the same link.
+                # `hop.is_direct` means that no router lies in between. `node.vxlan` means that the other node
+                # must be reached by VXLAN even then.
                 allows_direct = hop.is_direct and link.is_ethernet and not (node.vxlan or self._always_vxlan)
             else:
                 unroutable.append(node.name)
@@ -358,7 +360,7 @@ def _cluster_routes(layout: NetworkLayout, gateway_link: int, serves_host: bool)
         # A packet to a pod that has ended is dropped without an ICMP error. Its client then retransmits its
         # SYN, and the nftables rules for its Service pick another endpoint.
         routes.add(Route(family.cluster_cidr, metric=own_metric, kind=BLACKHOLE))
-        # The machine's own programs need a route to a cluster IP before the rules can translate it.
+        # The machine's own programs need a route to a cluster IP before nftables can translate it.
         for cidr in family.service_cidrs:
             for metric in service_metrics:
                 routes.add(Route(cidr, gateway_link, source=family.gateway, metric=metric))
@@ -381,6 +383,7 @@ def _replace_routes(
 ) -> None:
     """Adds the `wanted` routes that are missing, and deletes this node's other routes."""
     # ORCHESTRA_PROTOCOL is the routing protocol number (`proto` in `ip route`) of all routes that agents add.
+    # A route is this node's if it has its metric, or uses its gateway device (see _HOST_ROUTE_METRIC).
     own_routes = {
         # In IPv6, the kernel lists a blackhole route with the loopback device.
         route._replace(link=0) if route.kind == BLACKHOLE else route

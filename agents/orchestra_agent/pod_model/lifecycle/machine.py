@@ -11,10 +11,11 @@ order and about the whole pod.
 - A `Phase` belongs to a container, which is "active" while it is starting, running or stopping.
 - A run is one start of a container. Events about a container carry the number of its run, so that a late
   event about an earlier run is ignored.
-- A sidecar is `initialized` once it has started successfully. Only then may the containers after it start.
+- A sidecar is `initialized` once it has started successfully. The next container starts only when the init
+  container before it `is_init_complete`: a sidecar must be initialized, and any other must have succeeded.
 - The class `Event` is an input of this machine. In contrast, the instruction `RecordEvent` records a
   Kubernetes Event.
-- A `plan` holds the settings from the manifest of a pod or a container.
+- A `plan` holds the settings of a pod or a container. The pod's "deadline" is its `activeDeadlineSeconds`.
 - A deleted pod is drained before it stops: it keeps running until the master (the control plane) confirms
   that no node routes new connections to it.
 """
@@ -67,7 +68,7 @@ class PodMachine:
         self._containers = ContainerMachine(self.state, self._output)
 
     def begin(self, now: Moment) -> list[Instruction]:
-        """Starts the pod. If it has a start time from an earlier start, the deadline counts from that."""
+        """Starts the pod. If it was started before, its deadline still counts from that first start."""
         pod = self.state
         pod.start_time_ns = pod.start_time_ns or now.wall_ns
         pod.start_monotonic_ns = now.monotonic_ns - max(0, now.wall_ns - pod.start_time_ns)
@@ -87,7 +88,7 @@ class PodMachine:
                 self._output.append(SetTimer(Timer.BACKOFF, container.plan.name, container.run, left_ns))
             elif container.is_stopping:
                 self._containers.set_grace_timer(container, now)
-                # As under the kubelet, a deleted pod's container stays ready until its readiness probe fails.
+                # The readiness probe of a deleted pod's container continues while it stops, as in Kubernetes.
                 if self._containers.keeps_readiness(container):
                     self._containers.start_probes(container, now)
                 if container.phase is Phase.PRE_STOP:
@@ -204,6 +205,7 @@ class PodMachine:
             self._output.append(ReportStatus())
 
     def _on_backoff_over(self, event: Event, now: Moment) -> None:
+        """Retries a sandbox that could not be created, or continues a restart of all containers."""
         if self.state.stage is Stage.OPENING:
             self._output.append(OpenSandbox())
         else:

@@ -2,8 +2,8 @@
 
 `dispatcher.py` calls `attach`. The output is read from the container's log file, so several clients can
 attach, and a slow client delays no other. The log is written by the spawner, the process that starts
-containers. While a client is attached, it writes even partial lines at once. The input goes to the
-container's stdin or terminal.
+containers. Once a client has attached, the spawner writes output to the log without waiting for a newline.
+The client's input goes to the container's stdin or terminal.
 
 A `PodWorker` runs one pod. A `StreamCall` is the gRPC stream to the client. Its `receive` starts a task that
 passes each incoming message to a function.
@@ -97,9 +97,9 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     options = request.attach
     container = request.container
     state = worker.state.container(container)
-    # `state.is_active` is true while the container is starting, running or stopping. `state.run` numbers its
-    # starts from 1, and is 0 before the first. With `from_start`, the client also wants the output since the
-    # container's latest start.
+    # `state.is_active` is true while the container is starting, running or stopping. A "run" is one start of
+    # it, and `state.run` is the number of the latest, or 0 if there was none. With `from_start`, the client
+    # also wants that run's earlier output.
     if state is None or state.is_active or not (options.from_start and state.run):
         # The name by which the container runtime knows this run of the container.
         runtime_name = running_container_name(worker, container)
@@ -128,9 +128,9 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
         # `read_records` opens the log when it is first advanced, and yields an empty chunk. Do that before
-        # attaching, so that the partial lines that the spawner then writes are not missed.
+        # attaching, which makes the spawner write partial lines, such as a prompt, that must not be missed.
         await anext(chunks)
-        fd = await _input_of(runtime, runtime_name)
+        fd = await _attach_to_container(runtime, runtime_name)
         if fd >= 0:
             client_input = _Input(
                 runtime, runtime_name, AsyncFile(fd), spec, detach_at_end=options.detach_at_end
@@ -163,7 +163,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
             return
 
 
-async def _input_of(runtime: Runtime, runtime_name: str) -> int:
+async def _attach_to_container(runtime: Runtime, runtime_name: str) -> int:
     """Returns a file descriptor for the container's input; -1 if it takes no input, or has ended."""
     try:
         return await runtime.attach(runtime_name) if runtime_name else -1

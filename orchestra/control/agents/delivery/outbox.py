@@ -1,7 +1,8 @@
 """The queue of everything that the leader has yet to send to one node agent.
 
 The leader is the master (control plane server) that runs the controllers. It pushes the objects that a node
-needs into its outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Terms:
+needs into its outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agent's gRPC stream. Each such
+stream is a *session*, and has its own outbox. Further terms:
 
 - An *update* is a new, changed or removed object. It is encoded as an `Order`, an entry of the protobuf
   message `Orders` (`agent_v1.proto`). Updates are sent in *batches* of one or more such messages, each with a
@@ -11,7 +12,8 @@ needs into its outbox, and `hub.AgentHub` writes `Outbox.outgoing()` to the agen
   `shared_table.SharedTable`. That table groups their changes into consecutive *chunks*. The outbox keeps only
   the agent's *position*, which identifies the last chunk that it was sent, and fetches the later chunks.
 - A *round* makes a new chunk of the latest changes, and wakes every outbox to send it (`rounds.py`). In a
-  large cluster rounds are rate-limited. A change that still waits for the next chunk is *unsealed*.
+  large cluster it wakes them gradually, and the next chunk is made only after it has ended. A change that
+  still waits for the next chunk is *unsealed*.
 - A *preview* is an unsealed change that is sent early, because a queued pod may depend on it. For example, a
   pod gets environment variables for the Services of its namespace. The table files each preview under that
   namespace, or under the key ALL_PODS if any pod may depend on it, as on the Service `kubernetes`.
@@ -64,7 +66,7 @@ _BOOKMARK: Final = b"\xc2\x02"  # Orders.bookmark
 _RESUMED: Final = b"\xc8\x02\x01"  # Orders.resumed: true, for a snapshot of the changes since a bookmark
 _DRAIN_DELAY: Final = b"\xd0\x02"  # Orders.drain_delay_ms
 _SEQUENCE: Final = b"\x08"  # Orders.sequence
-_FIELD_2: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
+_FIELD_2: Final = b"\x12"  # Order.object, Orders.orders and MasterMessage.orders all have field number 2
 
 
 def object_key(obj: ApiObject) -> Hashable:
@@ -96,13 +98,15 @@ def encode_update(
 
 
 class Outbox:
-    """Queues the updates and messages for one agent. A newer update replaces an unsent one with the same key.
+    """Queues the updates and messages for one agent.
+
+    An update is queued under a key that identifies its object (see `object_key`), and replaces an unsent
+    update with the same key. Besides the updates, the outbox holds at most MESSAGES_MAX other messages.
 
     `rounds` provides the shared objects, and schedules the wake-ups of all outboxes. `bookmark` comes from
     the agent's Register message, and is None if the agent does not support Packs.
 
     Create the outbox in the task that serves the agent's call: it ends that call if the agent stops reading.
-    It holds at most one update for each of the node's own objects, and MESSAGES_MAX other messages.
     """
 
     def __init__(self, node: str, rounds: Rounds, bookmark: bytes | None = None) -> None:
@@ -151,7 +155,7 @@ class Outbox:
         return bool(self._updates or self._priority_updates)
 
     def begin(self, snapshot: Mapping[Hashable, bytes], *, may_resume: bool = True) -> None:
-        """Queues the node's own part of the initial snapshot. Updates pushed earlier are newer, and are kept.
+        """Queues the initial snapshot's non-shared objects. Updates pushed earlier are newer, and are kept.
 
         If `may_resume` is false, the agent's bookmark is ignored, and it is sent all shared objects.
         """
@@ -187,7 +191,7 @@ class Outbox:
     def applied(self) -> asyncio.Future[None]:
         """Returns a future that completes once the agent has applied all updates so far, or has disconnected.
 
-        In a large cluster that may take until the end of the next round of updates (see `rounds.py`).
+        In a large cluster that may take until the end of the next round.
         """
         done: asyncio.Future[None] = self._loop.create_future()
         table = self._rounds.table
@@ -200,8 +204,8 @@ class Outbox:
             self._waiters = [each for each in self._waiters if not each[1].done()]
             # Wait for the first position that includes all changes so far, even the unsealed ones.
             self._waiters.append((table.next_position_number(), done))
-            # While many pods are being created, rounds take several times as long. `expedite` exempts the
-            # rounds up to that position.
+            # Rounds are slowed down while many pods are being created. `expedite` suspends that slowdown
+            # until this position has been sent.
             self._rounds.expedite()
             self._rounds.wake(self._wake)
         return done
@@ -306,7 +310,8 @@ class Outbox:
         limit_bytes = PACKED_ORDERS_BYTES if supports_packs and chunks else ORDERS_BYTES
         groups = _split_by_size(entries + node_updates, limit_bytes)
         # An agent does not acknowledge a batch that repeats the previous sequence number. Acknowledgements
-        # are expensive for the leader, so the number is repeated except in the four cases below.
+        # are expensive for the leader, so it asks for them only from an old agent, for the initial snapshot,
+        # for a new drain version, and if a caller of applied() waits.
         sequences: Iterable[int] = repeat(self._sequence)
         if (
             not supports_packs
@@ -345,7 +350,10 @@ class Outbox:
         return chunks or [], False
 
     def _take_previews(self) -> list[bytes]:
-        """Returns the unsent previews that must precede the queued pods. A later chunk repeats them."""
+        """Returns the unsent previews that must precede the queued pods.
+
+        The agent gets these changes a second time with the next chunk.
+        """
         if not self._namespaces:
             return []
         previews: list[bytes] = []

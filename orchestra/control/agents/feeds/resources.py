@@ -55,11 +55,12 @@ class ResourceFeed:
             self._unsubscribe.pop()()
 
     def session_opened(self, session: AgentSession, register: agent.Register) -> None:
-        """Records the free space of a newly connected agent, and queues its NodeResources."""
+        """Records the free space of a newly connected agent's data directory, and queues NodeResources."""
         if session.follows_resources:
             self.capacity.record_free_bytes(session.node, register.disk_free_bytes)
-            # The tracker treats folder sizes of None as unlimited space, and {} as no space. So record {}
-            # until the agent's first report, unless there are measurements from an earlier session.
+            # For the tracker, a node without recorded sizes (None) has unlimited space in every folder, and
+            # one with {} has no space. So record {} until the agent's first report, unless there are
+            # measurements from an earlier session.
             known_sizes = self.capacity.folder_sizes(session.node)
             self.capacity.record_folder_sizes(session.node, known_sizes or {})
             self._send(session)

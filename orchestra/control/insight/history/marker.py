@@ -2,7 +2,7 @@
 
 This runs on the leading master, the control plane server that runs the controllers. A mark's type is:
 
-- FAILOVER when a master begins to lead, and when a node is lost or comes back;
+- FAILOVER when a master begins to lead, and when a node stops being Ready ("is lost") or is Ready again;
 - ROLLOUT when a rollout begins or ends;
 - EVENT for a Kubernetes Event.
 
@@ -42,6 +42,7 @@ _RETRY_SECONDS: Final = 1.0
 _JOINING_SECONDS: Final = 60
 # A node's Events with these reasons are skipped, because `_node_changed` records the same.
 _NODE_READINESS_REASONS: Final = frozenset(("NodeNotReady", "NodeReady"))
+# An Event's reason, and the names that identify its involved object, are cut to this length.
 _NAME_CHARS_MAX: Final = 253
 
 
@@ -138,6 +139,7 @@ class MarkRecorder:
         is_new = self._now() < time_ns(new.metadata.creationTimestamp) / NS_PER_SECOND + _JOINING_SECONDS
         if not is_ready(new):
             self._mark(pb.Mark.FAILOVER, new, "NodeLost", "The node was lost.")
+        # A new node that becomes ready gets a mark only if it had stopped reporting (the status Unknown).
         elif not is_new or any(each.status == "Unknown" for each in old.status.conditions):
             self._mark(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
 
@@ -160,7 +162,8 @@ class MarkRecorder:
             )
 
     async def _follow_events(self) -> None:
-        # `initial=False` skips the existing Events. `shared=False` bypasses the watch cache.
+        # `initial=False` skips the existing Events. `shared=False` reads directly from the store, which is
+        # slightly faster than through the watch cache.
         with self._objects.watch(kinds.EVENT, initial=False, shared=False) as watch:
             async for batch in watch:
                 for change in batch.events:
@@ -186,6 +189,6 @@ class MarkRecorder:
                     )
                     if is_same_namespace and not is_routine and not is_duplicate:
                         mark = mark_of(event, self._now())
-                        # Use the time at which the Event arrived, not its own timestamp.
+                        # On the timeline, an Event appears at the time of its arrival, not at its timestamp.
                         mark.time = self._now()
                         self.add(mark)

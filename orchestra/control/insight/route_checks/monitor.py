@@ -1,4 +1,4 @@
-"""Periodically checks all "sites" for faults. A site is an Ingress, a Gateway, a route or a Service.
+"""Periodically checks "sites" for faults: all Ingresses, Gateways, Gateway API routes and Services.
 
 `insight/publisher.py` runs the monitor on the leader (the control-plane process that runs the controllers)
 while a user watches the overview, the dashboard's summary of the cluster. A sweep is one pass over all these
@@ -7,9 +7,9 @@ on which ports their pods listen. To limit its load, it yields to the event loop
 followed by a pause of twenty times its CPU time.
 
 An `Observation` is the result of one check. Its state BAD means that requests fail, and a lower `rank` is
-worse. Its `is_problem` says whether it is serious enough for the overview: BAD, or a major warning. An entry
-point is an Ingress, a Gateway or a Gateway API route. `InsightSources` bundles the parts of the control plane
-that the checks read. Its `hub` is the server to which the agents connect, which also holds the informers.
+worse. Its `is_problem` is true for BAD, and for a warning that its check has not marked as minor. An entry
+point is an Ingress, a Gateway or a route. `InsightSources` bundles the parts of the control plane that the
+checks read. Its `hub` is the server to which the agents connect, which also holds the informers.
 """
 
 import asyncio
@@ -103,12 +103,12 @@ class SiteMonitor:
         await wait_for_caches(informers)
         now_ns = self._clock.wall_ns()
         services = ServiceChecks(self._sources, self._sockets, now_ns)
-        # The pods whose listening sockets the checks of the Services need. The cache forgets all others.
-        probed: set[PodId] = set()
+        # `pods_to_probe` returns a sample of a Service's ready pods, whose listening sockets the checks need.
+        sampled_pods: set[PodId] = set()
         async for service in informers.of(kinds.SERVICE).iterate():
-            probed.update(await services.pods_to_probe(service))
-        await self._sockets.keep_only(probed)
-        await self._sockets.refresh(probed, sockets_max_age_seconds, _AGENT_WAIT_SECONDS)
+            sampled_pods.update(await services.pods_to_probe(service))
+        await self._sockets.keep_only(sampled_pods)
+        await self._sockets.refresh(sampled_pods, sockets_max_age_seconds, _AGENT_WAIT_SECONDS)
 
         found: defaultdict[str, list[SiteProblem]] = defaultdict(list)
         # The Services whose fault is already reported as the problem of an Ingress or a route.
@@ -138,7 +138,7 @@ class SiteMonitor:
         bad: list[SiteProblem] = []
         warnings: list[SiteProblem] = []
         for namespace in sorted(found):
-            # Lets other tasks run. `for_response` uses the time slice of API responses, not the controllers'.
+            # Lets other tasks run. With `for_response`, this task does not queue behind busy controllers.
             await yield_if_due(for_response=True)
             ordered = sorted(found[namespace], key=lambda it: (it.observation.state != pb.BAD, it.subject))
             kept = problems[namespace] = ordered[:_PROBLEMS_MAX]

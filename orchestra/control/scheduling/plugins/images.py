@@ -33,10 +33,10 @@ class ImageLocality:
     name = "ImageLocality"
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Returns scores that grow with the bytes that a node need not pull."""
+        """Returns scores that grow with the bytes that a node need not pull. Omitted nodes score 0."""
         # `view` is the scheduler's model of the cluster, and `shape` has the parts of the pod's spec that
         # matter for scheduling.
-        view, shape, nodes, _ = candidates
+        view, shape, nodes, _find_node = candidates
         # By image name and then by the image's size: the nodes that have the image.
         nodes_by_image = view.node_index.images
         if not nodes_by_image:
@@ -56,10 +56,10 @@ class ImageLocality:
             # All candidates have the same number of bytes, so none is preferred.
             return {}
         # "Siblings" are the pods of the same owner, and `occupied` is the set of nodes that have one.
-        with_replica = sibling_counter(view, shape).occupied if shape.owner else 0
+        with_sibling = sibling_counter(view, shape).occupied if shape.owner else 0
         bytes_max = _BYTES_MAX_PER_IMAGE * len(shape.images)
         return map_values(
-            {size: group & ~with_replica for size, group in by_bytes.items() if size > _BYTES_MIN},
+            {size: group & ~with_sibling for size, group in by_bytes.items() if size > _BYTES_MIN},
             lambda size: max(1, MAX_SCORE * (min(size, bytes_max) - _BYTES_MIN) // (bytes_max - _BYTES_MIN)),
         )
 
