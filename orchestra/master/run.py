@@ -5,10 +5,11 @@ opens the store and calls `serve`. `assemble` creates the components and connect
 work into child processes to use more cores. Each of them calls `assemble` too (see `processes/child.py`).
 
 `backend` is the open key-value store (the embedded Raft store, or etcd), with the masters' leader election.
-`backend.gate` authenticates, rate-limits and authorizes every API call. `live` holds the current settings,
-which change when the configuration is reloaded. An actor is a background task that a `Supervisor` restarts
-after a crash. `registry` is the built-in registry for container images, and `network` has the cluster's
-address ranges for pods and Services. An agent is a node daemon, like the kubelet.
+`backend.gate` authenticates, rate-limits and authorizes every API call, and `gate.keys` has the cluster's
+cryptographic keys. `live` holds the current settings, which change when the configuration is reloaded. An
+actor is a background task that a `Supervisor` restarts after a crash. `registry` is the built-in registry for
+container images, and `network` has the cluster's address ranges for pods and Services. An agent is a node
+daemon, like the kubelet.
 """
 
 import asyncio
@@ -108,11 +109,13 @@ def tune_process() -> None:
     PatternWorker.ask = _ask_pattern_worker
 
 
-def _ask_pattern_worker(pattern: bytes, memory: int, text: bytes, matches_max: int) -> PatternAnswer | None:
+def _ask_pattern_worker(
+    pattern: bytes, memory_bytes: int, text: bytes, matches_max: int
+) -> PatternAnswer | None:
     # Imported here, because most clusters have no expensive pattern.
     from orchestra.master.pattern_worker import compile_and_match
 
-    return compile_and_match(pattern, memory, text, matches_max)
+    return compile_and_match(pattern, memory_bytes, text, matches_max)
 
 
 async def _open_unless_stopped(settings: MasterSettings, stop: asyncio.Event) -> StoreBackend | None:
@@ -182,8 +185,8 @@ async def serve(
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")  # To systemd, like sd_notify.
-                # The last two end only by raising: if the store fails, or the address ranges cannot be set
-                # up.
+                # `failed` raises if the store fails. `keep_initializing` retries creating the address ranges,
+                # and raises if it has to give up. Neither of them ever returns.
                 await first_of(stop.wait(), backend.failed(), network.keep_initializing())
                 if stop.is_set():
                     planned_stop.record()
@@ -207,8 +210,9 @@ async def assemble(
 ) -> AsyncIterator[MasterParts]:
     """Creates the components of a master's process, and yields them.
 
-    It starts only the tasks of access control and the task "changes". The caller starts the rest. In a child
-    process `is_parent` is false, and `started_seconds` is the Unix time at which the parent started.
+    It starts only the tasks of access control, and the task that reports who has changed which object. The
+    caller starts the rest. In a child process `is_parent` is false, and `started_seconds` is the Unix time at
+    which the parent started.
     """
     clock = SystemClock()
     settings = live.value
@@ -244,7 +248,7 @@ async def assemble(
             leader_changed=election.changed,
             members=backend.members,  # Manages the masters' Raft group. None on etcd.
             # PortGuard authenticates gRPC callers, and authorizes them by each method's rule. FailoverGuard
-            # sends them to other masters while `contact` reports that this one is cut off from the group.
+            # sends them to other masters while this one is cut off from its Raft leader (`backend.contact`).
             guard=FailoverGuard(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
             tls=gate.keys.dial_tls,  # The TLS settings for calls to other masters.
             web=web.answer,
@@ -292,7 +296,8 @@ def _open_registry(
         # With etcd, masters do not lock their data directory, and so may share one. Each then needs its own
         # image folder, or their garbage collections would delete each other's blobs.
         folder=settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
-        masters=backend,
+        masters=backend,  # Provides the addresses of all masters.
+        # The DNS names that the registry accepts in the Host header of a plain HTTP request.
         hosts=(host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
         # Why this master is cut off from the others, or "".
         unavailable_reason=lambda: backend.contact.problem,

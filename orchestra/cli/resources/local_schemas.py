@@ -36,8 +36,8 @@ async def schema_for(session: Session, kind: CustomKind) -> CustomSchema:
             data = json.loads((await session.client.kind(kind.served.resource, with_schema=True)).schema)
         _drop_rules(data)
         props = apiextensions.JSONSchemaProps()
-        # Converts the JSON into `props`. Problems are ignored, because a schema from a newer server may have
-        # keywords that this version does not know.
+        # Converts the JSON into `props`. `strict` is off, because a schema from a newer server may have
+        # keywords that this version does not know. Other problems go to `report`, which ignores them.
         SchemaReader(report=lambda *_: None, strict=False).fill(props, data, path=None)
         kind.schema = CustomSchema(props)
     schema: CustomSchema = kind.schema

@@ -51,11 +51,11 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
         # A new master is added to the Raft group before its process is first started.
         if not member.started:
             lines.append(f"{title} has not been started yet")
-        # `reason` is a code for the member's problem, and `problem` a sentence about it. The next branch
-        # reports an unreachable member.
+        # `reason` is a code for the member's problem, and `problem` a sentence about it.
         elif member.reason and member.reason != UNREACHABLE:
             lines.append(f"{title} at {address} has a problem: {member.problem}")
-        # `active` is whether the leader has recently heard from the member. Only the leader sets it.
+        # `active` is whether the leader has recently heard from the member. If no leader can be reached, it
+        # is whether the member has answered this command directly.
         elif member.HasField("active") and not member.active:
             detail = f" ({member.problem})" if member.problem else ""
             lines.append(f"{title} at {address} does not answer{detail}")
@@ -83,7 +83,7 @@ async def _network_lines(session: Session) -> list[str]:
     """Describes the cluster's address ranges and its DNS domain.
 
     Orchestra stores them in the spec and the annotations of the ServiceCIDR `kubernetes`. There are no lines
-    if the caller may not read that object, or if it does not exist, as in the old release Orchestra 0.3.0.
+    if the caller may not read that object, or if the server is so old that it does not create it.
     """
     try:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))

@@ -78,6 +78,7 @@ class PullReporter:
             if reason in PULL_FAILURES and message not in self._reported_failures:
                 self._reported_failures.add(message)
                 self._failed(f"{where}: {reason}: {message}")
+            # `megabytes_pulled` returns 0 for a message that is not about a pull's progress.
             elif (arrived := megabytes_pulled(message)) > self._megabytes_max.get(key, 0):
                 self._megabytes_max[key] = arrived
                 self._advanced()

@@ -34,13 +34,14 @@ from orchestra.store.objects.authors import EXEMPT, writing_as
 
 log = get_logger("agents")
 
-# Its value is the cluster's id, a space, and the wall time of the last restore in nanoseconds, if any.
+# The store key for the cluster's id. After the id come a space and, if there was a restore, its wall time in
+# nanoseconds.
 _KEY: Final = b"/orchestra/origin"
 # Agents that connect later than this after a restore are not notified of it.
 _RECENT_MS: Final = 60_000
 # How long to wait until the EndpointSlices list the pods as not ready. The wait needs a limit, because that
 # never happens for a Service with `publishNotReadyAddresses`.
-_SLICES_SECONDS: Final = 2.0
+_ENDPOINT_SLICES_TIMEOUT_SECONDS: Final = 2.0
 # How many pods are collected before their statuses are written.
 _PODS_PER_BATCH: Final = 256
 
@@ -48,7 +49,7 @@ _PODS_PER_BATCH: Final = 256
 def restore_updates(restored_ns: int | None, now_ns: int) -> dict[Hashable, bytes]:
     """Returns the encoded update that notifies an agent of a recent restore, or nothing if there was none.
 
-    The result is empty or {"restored": update}, because an agent's send queue takes each update with a key.
+    The result is empty or {"restored": update}. "restored" identifies the update in the agent's send queue.
     Both arguments are wall times.
     """
     if restored_ns is None:
@@ -66,9 +67,8 @@ async def last_restore_ns(
 ) -> int | None:
     """Returns the wall time of the last restore, or None. Call it before accepting connections from agents.
 
-    If it detects a new restore, it marks all pods as not ready.
-    `guards` are transaction conditions that hold only while this master leads. `cluster` is the cluster's id.
-    Raises: ApiError, StoreUnavailable.
+    If it detects a new restore, it marks all pods as not ready. `guards` are transaction conditions that hold
+    only while this master leads. `cluster` is the cluster's id. Raises: ApiError, StoreUnavailable.
     """
     # `objects.store` is the key-value store that holds the API objects. Its interface is like etcd's.
     found = (await objects.store.range(Range(_KEY))).kvs
@@ -146,7 +146,7 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
     try:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_SLICES_SECONDS):
+            async with asyncio.timeout(_ENDPOINT_SLICES_TIMEOUT_SECONDS):
                 while outdated:
                     changed.clear()
                     await changed.wait()

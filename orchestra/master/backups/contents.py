@@ -56,30 +56,33 @@ def contents_of(file: Path) -> Contents:
     with closing(Annex(SystemDisk(), file)) as annex:
         # An item's `problem` is why its data could not be saved, and is empty if it was saved.
         image_items = annex.items(BACKUP_ITEM_PREFIX)
-        volumes = annex.items(VOLUMES_PREFIX)
-    # The store has one record for each blob, manifest and tag in the image registry.
+        volume_items = annex.items(VOLUMES_PREFIX)
+    # The store has one record for each blob, manifest and tag in the image registry. A record's `kind` says
+    # which of the three it is. The `digest` of a tag is that of its manifest.
     records = image_records_in(store)
-    failed = {each.name: each.problem for each in image_items if each.problem}
-    held = {each.name for each in image_items} - failed.keys()
+    problem_by_item = {each.name: each.problem for each in image_items if each.problem}
+    held = {each.name for each in image_items} - problem_by_item.keys()
     # Only the manifests say which tag needs which blob, and they are not read here. So if one blob of a
     # repository is missing, all its tags count as missing.
-    lacking = {each.repository for each in records if BACKUP_ITEM_PREFIX + each.digest not in held}
+    incomplete = {each.repository for each in records if BACKUP_ITEM_PREFIX + each.digest not in held}
     tags = [each for each in records if each.kind == TAGS]
-    broken = {}
+    problem_by_repository = {}
     for record in records:
-        if problem := failed.get(BACKUP_ITEM_PREFIX + record.digest):
-            broken[record.repository] = problem
-    problems = [f"a part of the image {name}: {why}" for name, why in broken.items()]
-    for item in volumes:
+        if problem := problem_by_item.get(BACKUP_ITEM_PREFIX + record.digest):
+            problem_by_repository[record.repository] = problem
+    problems = [f"a part of the image {name}: {why}" for name, why in problem_by_repository.items()]
+    for item in volume_items:
         saved = parse_volume_item(item.name) if item.problem else None
         if saved:
             problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {item.problem}")
-    names = _volume_items(store) | {each.name for each in volumes}
+    volume_names = _volume_item_names(store) | {each.name for each in volume_items}
+    held_tags = sum(each.repository not in incomplete for each in tags)
+    held_volumes = sum(not each.problem for each in volume_items)
     return Contents(
-        Count(sum(each.repository not in lacking for each in tags), len(tags), _bytes(image_items)),
-        Count(sum(not each.problem for each in volumes), len(names), _bytes(volumes)),
-        problems,
-        _custom_objects(store),
+        images=Count(held=held_tags, known=len(tags), bytes=_bytes(image_items)),
+        volumes=Count(held=held_volumes, known=len(volume_names), bytes=_bytes(volume_items)),
+        problems=problems,
+        custom=_custom_objects(store),
     )
 
 
@@ -97,7 +100,7 @@ def _custom_objects(store: KvStateMachine) -> dict[str, int]:
     return counts
 
 
-def _volume_items(store: KvStateMachine) -> set[str]:
+def _volume_item_names(store: KvStateMachine) -> set[str]:
     """Returns the names that the store's PersistentVolumes would have in the annex."""
     prefix = PERSISTENT_VOLUME.prefix.encode()
     stored = store.range(Range(prefix, prefix_end(prefix))).kvs

@@ -8,9 +8,10 @@ the values into the holes of a prepared JSON text.
 That text comes from the normal encoder, which is run on the "marked sample": a copy of the sample that has a
 unique marker in place of each variable value. So a template needs no knowledge of how fields are written.
 
-A `Schema` describes a message type. `schema.direct` is a dictionary of the type's `Field`s, by protobuf field
-number. `field.shape` is the type of the field's JSON value, such as STRING or TIME. `field.schema` is the
-schema of a nested object, or None. For a list or a map, `shape` and `schema` describe each item.
+A `Schema` describes a message type. `schema.direct` has the type's own `Field`s (not those of nested
+messages), by protobuf field number. `field.shape` is the type of the field's JSON value, such as STRING or
+TIME. `field.schema` is the schema of a nested message, or None. For a list or a map, `shape` and `schema`
+describe each item.
 """
 
 from collections.abc import Callable, Iterable
@@ -33,7 +34,7 @@ _UNESCAPED_BYTES: Final = bytes(each for each in range(0x20, 0x7F) if each not i
 # The markers for times count from this time in the year 9000, which real objects do not have.
 _MARKED_SECONDS: Final = 221_845_392_000
 # The size limit of each cache that `_json_cache_of` returns.
-_MEMO_BYTES: Final = 256 << 10
+_CACHE_BYTES_MAX: Final = 256 << 10
 # Protobuf's wire types, which are the lowest three bits of a tag.
 _VARINT: Final = 0
 _LENGTH_DELIMITED: Final = 2
@@ -91,7 +92,7 @@ class JsonTemplate:
         self._text = text.replace(b"%", b"%%")
         for marker in markers:
             self._text = self._text.replace(marker, b"%b")
-        # An estimate of the template's memory, in bytes.
+        # An estimate of the template's memory in bytes. It assumes an overhead of 130 bytes per hole.
         self.size = len(sample) + len(text) + 130 * len(holes)
 
     def fill(self, data: bytes) -> str | None:
@@ -180,7 +181,7 @@ def _marker(shape: Shape, value: bytes, number: int) -> bytes | None:
 
 
 def _value_json(shape: Shape, encoded: bytes) -> bytes:
-    """Returns the JSON of an encoded time or raw value. Raises: ValueError if that is null, DecodeError."""
+    """Returns the JSON of an encoded time or raw value. Raises: DecodeError, or ValueError for JSON null."""
     value = value_to_json(shape, (meta.Time if shape is Shape.TIME else meta.FieldsV1).FromString(encoded))
     if value is None:
         raise _DoesNotFit
@@ -196,7 +197,7 @@ def _json_cache_of(shape: Shape) -> Memo[bytes, bytes]:
         estimated_entry_bytes = 2 * len(encoded)
         return _value_json(shape, encoded), estimated_entry_bytes
 
-    return Memo(json_and_size, _MEMO_BYTES)
+    return Memo(json_and_size, _CACHE_BYTES_MAX)
 
 
 def _slicer(spans: Iterable[tuple[int, int]], size: int) -> Callable[[bytes], tuple[bytes, ...]]:

@@ -48,7 +48,7 @@ class FieldProblem:
     path: Path
     message: str
     reason: str = INVALID
-    # Whether the value is secret, so that neither the message nor a caller may show it.
+    # Whether the field's value is secret. It must then not appear in `message`, or in any other output.
     sensitive: bool = False
 
     @property

@@ -12,7 +12,7 @@ def human_duration(seconds: int) -> str:
 
     Examples: `5s`, `119s`, `2m1s`, `12m`, `3h7m`, `26h`, `2d3h`, `9d`, `2y40d`.
     """
-    # One second in the future is tolerated as clock skew between machines.
+    # A negative duration of one second is shown as 0s, to tolerate clock skew between machines.
     if seconds < -1:
         return "<invalid>"
     if seconds < 0:

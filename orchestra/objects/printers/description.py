@@ -54,7 +54,7 @@ class Description:
         lines: list[str] = []
         for key in sorted(set(values) - set(_HIDDEN_ANNOTATIONS)):
             value = values[key].removesuffix("\n")
-            if len(value) + len(key) + 2 > _ANNOTATION_CHARS_MAX or "\n" in value:
+            if len(key) + len(": ") + len(value) > _ANNOTATION_CHARS_MAX or "\n" in value:
                 lines.append(f"{key}:")
                 width = _ANNOTATION_CHARS_MAX - 2
                 lines += [
@@ -90,10 +90,10 @@ class Description:
 
     def table(self, header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
         """Adds a table with an underlined header, indented by one level."""
-        self.line("\t".join(header), 1)
-        self.line("\t".join("-" * len(name) for name in header), 1)
+        self.line("\t".join(header), level=1)
+        self.line("\t".join("-" * len(name) for name in header), level=1)
         for row in rows:
-            self.line("\t".join(row), 1)
+            self.line("\t".join(row), level=1)
 
     def conditions(self, rows: Iterable[tuple[str, str, str]]) -> None:
         """Adds a table of conditions, if there are any. Each row is a type, a status and a reason."""
@@ -110,15 +110,15 @@ class Description:
             return
         self.sections.append([])
         self.line("Events:")
-        self.line("Type\tReason\tAge\tFrom\tMessage", 1)
-        self.line("----\t------\t----\t----\t-------", 1)
+        self.line("Type\tReason\tAge\tFrom\tMessage", level=1)
+        self.line("----\t------\t----\t----\t-------", level=1)
         for event in oldest_first(events):
             message = event.message.strip().replace("\n", " ")
             if event.involvedObject.fieldPath:
                 message = f"{event.involvedObject.fieldPath}: {message}"
             source = event.source.component or event.reportingComponent
             interval = event_interval(event, self.now_ns)
-            self.line(f"{event.type}\t{event.reason}\t{interval}\t{source}\t{message}", 1)
+            self.line(f"{event.type}\t{event.reason}\t{interval}\t{source}\t{message}", level=1)
 
 
 def timestamp_text(time: meta.Time) -> str:

@@ -59,9 +59,9 @@ _CERTIFICATES: Final = "certificates.k8s.io"
 _HEALTH: Final = ("/healthz", "/livez", "/readyz")
 
 
-def _rule(verbs: str, group: str, resources: str, *names: str) -> rbac.PolicyRule:
+def _rule(verbs: str, group: str, resources: str, *object_names: str) -> rbac.PolicyRule:
     return rbac.PolicyRule(
-        verbs=verbs.split(), apiGroups=[group], resources=resources.split(), resourceNames=names
+        verbs=verbs.split(), apiGroups=[group], resources=resources.split(), resourceNames=object_names
     )
 
 
@@ -88,8 +88,8 @@ def _role(name: str, *rules: rbac.PolicyRule, part_of: str = "") -> rbac.Cluster
 
 
 def default_roles() -> list[rbac.ClusterRole]:
-    """Returns the default ClusterRoles. A role with `part_of="view"` is listed before `view`, and so on."""
-    edited = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
+    """Returns the default ClusterRoles."""
+    editable = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
         _role("system:discovery", _path_rule(*_DISCOVERY)),
@@ -107,7 +107,7 @@ def default_roles() -> list[rbac.ClusterRole]:
         ),
         _role(
             "system:aggregate-to-view",
-            *(_rule(_READ, group, resources) for group, resources in edited),
+            *(_rule(_READ, group, resources) for group, resources in editable),
             *(
                 _rule(_READ, group, " ".join(f"{name}/status" for name in names.split()))
                 for group, names in _WORKLOADS.items()
@@ -127,7 +127,7 @@ def default_roles() -> list[rbac.ClusterRole]:
         ),
         _role(
             "system:aggregate-to-edit",
-            *(_rule(_WRITE, group, resources) for group, resources in edited),
+            *(_rule(_WRITE, group, resources) for group, resources in editable),
             _rule(f"{_READ} {_WRITE}", "", f"{_CONNECT_RESOURCES} secrets"),
             _rule(f"{_READ} {_WRITE}", "coordination.k8s.io", "leases"),
             _rule("create", "", "pods/eviction serviceaccounts/token"),
@@ -251,7 +251,7 @@ def _roles_for_components() -> list[rbac.ClusterRole]:
 
     Programs that act as a kubelet, such as Virtual Kubelet, need the role `system:node`.
     """
-    leases = "coordination.k8s.io"
+    lease_group = "coordination.k8s.io"
     single_object_verbs = "create delete get patch update"
     reviews = _rule("create", "authentication.k8s.io", "tokenreviews")
     return [
@@ -267,7 +267,7 @@ def _roles_for_components() -> list[rbac.ClusterRole]:
             _rule("create delete", "", "pods"),
             _rule("create", "", "pods/eviction serviceaccounts/token"),
             _rule(f"create {_READ}", _CERTIFICATES, "certificatesigningrequests"),
-            _rule(single_object_verbs, leases, "leases"),
+            _rule(single_object_verbs, lease_group, "leases"),
             _rule(_READ, "node.k8s.io", "runtimeclasses"),
             _rule("get", "resource.k8s.io", "resourceclaims"),
             _rule("deletecollection", "resource.k8s.io", "resourceslices"),
@@ -284,8 +284,8 @@ def _roles_for_components() -> list[rbac.ClusterRole]:
             _rule("create delete get update", "", "secrets"),
             _rule("create get update", "", "serviceaccounts"),
             _rule("create", "", "serviceaccounts/token"),
-            _rule("create", leases, "leases"),
-            _rule("get update", leases, "leases", "kube-controller-manager"),
+            _rule("create", lease_group, "leases"),
+            _rule("get update", lease_group, "leases", "kube-controller-manager"),
             *(_rule("create patch update", group, "events") for group in ("", "events.k8s.io")),
         ),
         *(

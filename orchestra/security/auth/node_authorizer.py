@@ -32,7 +32,7 @@ CONNECT_PEER: Final = Attributes("connect", ORCHESTRA_API_GROUP, "members")
 NODE_LEASE_NAMESPACE: Final = "kube-node-lease"
 
 _READ: Final = "get list watch"
-_OWN_OBJECT: Final = "create delete get patch update"
+_READ_WRITE_ONE: Final = "create delete get patch update"
 # The verbs that a node has for any object of a resource, by the API group and the resource.
 _ANY_OBJECT: Final = {
     ("", "endpoints"): "get",
@@ -55,8 +55,8 @@ _ANY_OBJECT: Final = {
 # The verbs for the object that has the node's name.
 _OWN_NAME: Final = {
     ("", "nodes"): _READ,
-    ("coordination.k8s.io", "leases"): _OWN_OBJECT,
-    ("storage.k8s.io", "csinodes"): _OWN_OBJECT,
+    ("coordination.k8s.io", "leases"): _READ_WRITE_ONE,
+    ("storage.k8s.io", "csinodes"): _READ_WRITE_ONE,
 }
 # The verbs for a collection whose field selector names the node (`Attributes.node`).
 _OWN_SELECTION: Final = {
@@ -101,6 +101,7 @@ def allows_node_or_join_token(
     if attributes[:3] == CONNECT_AGENT[:3]:
         return attributes.name in ("", node)
     if attributes[:3] == image_right("get")[:3]:
+        # A node may pull from every repository.
         return True
     resource = (
         f"{attributes.resource}/{attributes.subresource}" if attributes.subresource else attributes.resource

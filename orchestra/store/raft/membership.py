@@ -65,11 +65,12 @@ def _append_configuration(state: RaftState, configuration: Configuration) -> int
     """Appends a configuration entry, updates the set of followers, and returns the entry's index."""
     removed = state.log.configuration.all_members - configuration.all_members - {state.node}
     index = append_as_leader(state, EntryKind.CONFIGURATION, encode_configuration(configuration))
+    # The leader keeps sending to `state.removed_followers` for a while, so that they learn of their removal.
     for node in sorted(removed):
         state.removed_followers[node] = state.now_tick
     for node in sorted(configuration.all_members & state.removed_followers.keys()):
         del state.removed_followers[node]
-    # Gives each new member an entry in `state.followers`, and drops no member of `state.removed_followers`.
+    # Gives each new member a `progress` in `state.followers`. The removed followers keep theirs.
     update_followers(state, next_index=index)
     return index
 

@@ -43,7 +43,7 @@ def start_transfer(state: RaftState, to: int) -> None:
         problem = f"{to:016x} does not follow" if to else "no other voter follows"
         raise NotCaughtUp(f"cannot transfer leadership: {problem} the log closely enough")
     state.transferee = to
-    state.transfer_elapsed = 0
+    state.transfer_elapsed = 0  # In ticks of Raft's clock.
     send_timeout_now(state)
 
 

@@ -1,15 +1,15 @@
 """The node's copy of its NetworkPolicies, and the matching of pods against them. It does no I/O.
 
-The control plane resolves each peer selector of a rule into a *group*: an id and the addresses of the
-selected pods. It sends a node the policies that select the node's pods, and their groups. `enforcer.py`
-passes these updates to `PolicyCatalog.apply`.
+The control plane resolves each pod or namespace selector in a rule's `from` or `to` into a *group*: an id and
+the addresses of the selected pods. It sends a node the policies that select the node's pods, and their
+groups. `enforcer.py` passes these updates to `PolicyCatalog.apply`.
 
 `agent.Order` is the protobuf message for one update from the control plane to a node. Its bytes field
 `object.policy` holds another message, `wire.Piece`, with a policy, a whole group, or some members of a group
 (see policies_v1.proto). If the order's `removed` is set, the node deletes what the piece contains.
 
 A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
-it for named ports, whose numbers differ between the destination pods.
+it for named ports, because the same name may stand for a different port number in each destination pod.
 """
 
 from collections.abc import Iterable, Mapping
@@ -102,7 +102,7 @@ class PolicyCatalog:
         # An index over the keys of `_by_selector`, which finds the selectors that may match a pod's labels.
         self._index = SelectorIndex[tuple[str, Selector]]()
         # The cache makes pods with the same policies share one frozenset, which is then cheap to compare.
-        self._selected = lru_cache(256)(self._select)
+        self._cached_select = lru_cache(256)(self._select)
         # The members of each group, by its id.
         self._groups: dict[str, set[_Member]] = {}
         # The inverse of `_groups`: for each address, the groups that contain it, as Peers. No set is empty.
@@ -126,7 +126,7 @@ class PolicyCatalog:
         matching = frozenset(
             (namespace, selector) for namespace, selector in candidates if selector.matches(labels)
         )
-        policies = self._selected(matching)
+        policies = self._cached_select(matching)
         return PodPolicies(policies, frozenset(named_ports(pod).items())) if policies else None
 
     def _select(self, keys: frozenset[tuple[str, Selector]]) -> frozenset[CompiledPolicy]:
@@ -173,8 +173,8 @@ class PolicyCatalog:
     def dump(self) -> bytes:
         """Serializes the catalog for the disk, as a list of Orders from which `apply` can restore it."""
         message = agent.Orders()
-        for name, members in sorted(self._groups.items()):
-            piece = wire.Piece(group=wire.Group(id=name))
+        for group_id, members in sorted(self._groups.items()):
+            piece = wire.Piece(group=wire.Group(id=group_id))
             for address, protocol, port in sorted(members):
                 piece.group.members.add(address=address, protocol=protocol, port=port)
             message.orders.add().object.policy = piece.SerializeToString()
@@ -184,7 +184,7 @@ class PolicyCatalog:
 
     def _set_policy(self, name: _Name, new: CompiledPolicy | None) -> None:
         self.version += 1
-        self._selected.cache_clear()
+        self._cached_select.cache_clear()
         if (old := self._policies.pop(name, None)) is not None:
             key = old.namespace, old.selector
             self._by_selector[key].remove(old)

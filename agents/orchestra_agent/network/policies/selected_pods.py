@@ -19,10 +19,11 @@ class PodPolicyEntry:
     """The policy state of one pod without `hostNetwork`."""
 
     pod: core.Pod
-    # The offset of its address in the node's pod CIDR, or None until it has an address. On a node without a
-    # pod network, even such a pod uses the node's network: the number is then 0, and no policy is enforced.
+    # The offset of its address in the node's pod CIDR, or None until it has an address. It is 0 on a node
+    # that cannot give pods their own addresses. There, Orchestra runs all pods in the node's network
+    # namespace, and enforces no policy.
     number: int | None
-    # The policies that select the pod, together with its named ports. None if no policy selects it.
+    # The policies that select the pod, and the pod's named container ports. None if no policy selects it.
     policies: PodPolicies | None
     # Whether `policies` is frozen. A pod is pinned once the master has deleted it: it may still be running,
     # but the master no longer sends its policies.
@@ -41,7 +42,8 @@ class SelectedPods:
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
         # Maps the ipBlocks of each rule, written as "FIRST_IP-LAST_IP,...", to the namespace of the rule's
-        # policy. It is cached for `take_desired_state`, and reset to None when the policies change.
+        # policy. If too many ranges overlap, the table leaves out the namespace with the most entries here.
+        # The map is cached for `take_desired_state`, and reset to None when the policies change.
         self._ranges: dict[str, str] | None = None
 
     def set_pod(self, pod: core.Pod, number: int | None) -> bool:
@@ -61,7 +63,7 @@ class SelectedPods:
         return has_changed and is_or_was_selected
 
     def has_number(self, uid: str) -> bool:
-        """Returns whether a pod has been given its address, or the node's network."""
+        """Returns whether a pod has been given its own address, or the node's network namespace."""
         return uid in self._entries and self._entries[uid].number is not None
 
     def remove_pod(self, uid: str) -> bool:
@@ -89,8 +91,8 @@ class SelectedPods:
     def take_desired_state(self, *, everything: bool) -> DesiredTableState:
         """Returns the desired state of the table.
 
-        It has the addresses of the policies' peers that have changed since the last call, or with
-        `everything` all of these addresses.
+        Of the addresses of the policies' peers, it has only those that have changed since the last call,
+        unless `everything` is true.
         """
         pods = {entry.number: policies for entry, policies in self.all_selected() if entry.number}
         if self._ranges is None:
@@ -108,7 +110,7 @@ class SelectedPods:
         )
 
     def _match(self) -> None:
-        """Matches the pods that are not pinned again, if the policies have changed."""
+        """Recomputes which policies select each unpinned pod, if the policies have changed."""
         if self._version != self._catalog.version:
             self._version = self._catalog.version
             self._ranges = None

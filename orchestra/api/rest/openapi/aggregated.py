@@ -128,8 +128,8 @@ class _Sanitizer:
         result = self._schema(source, depth=0)
         # Drop a top-level $ref, because such aliases could form a cycle, as in A -> B -> A.
         result.pop("$ref", None)
-        types = list(filter(None, map(self._own_gvk, _get(source, GVK_EXTENSION, list)[:_ITEMS_MAX])))
-        return result | ({GVK_EXTENSION: types} if types else {})
+        own_gvks = list(filter(None, map(self._own_gvk, _get(source, GVK_EXTENSION, list)[:_ITEMS_MAX])))
+        return result | ({GVK_EXTENSION: own_gvks} if own_gvks else {})
 
     def _schema(self, source: object, depth: int) -> Json:
         result = _copy_strings(source, *_SCHEMA_STRING_KEYS)

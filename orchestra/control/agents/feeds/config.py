@@ -48,6 +48,7 @@ class ConfigFeed:
         self._sessions = sessions
         self._informer_by_kind = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
         self._bundles = TrustBundles(informers)
+        # The dispatcher reads this, to wait until these informers have caught up with the store.
         self.informers: tuple[Informer, ...] = (self._bundles.informer, *self._informer_by_kind.values())
         # For each config: how many pods of each node refer to it.
         self._reference_counts: dict[_ConfigKey, Counter[str]] = {}
@@ -93,9 +94,9 @@ class ConfigFeed:
                 used[config] = None
                 self._send_config([node], config)
         for node, config in sorted(before - after):
-            users = self._reference_counts[config]
-            users[node] -= 1
-            if not users[node]:
+            pods_per_node = self._reference_counts[config]
+            pods_per_node[node] -= 1
+            if not pods_per_node[node]:
                 self._send_config([node], config, removed=True)
                 self._forget(node, config)
 
@@ -117,16 +118,16 @@ class ConfigFeed:
         """Sends a changed ConfigMap or Secret, or its deletion, to the nodes whose pods refer to it."""
         # `latest` returns `new`, or `old` after a deletion.
         obj = latest(old, new)
-        users = self._reference_counts.get(
+        nodes = self._reference_counts.get(
             (kind_of(obj).singular, obj.metadata.namespace, obj.metadata.name), ()
         )
-        self._send(users, lambda: obj, removed=new is None)
+        self._send(nodes, lambda: obj, removed=new is None)
 
     def _bundle_changed(
         self, old: certificates.ClusterTrustBundle | None, new: certificates.ClusterTrustBundle | None
     ) -> None:
         bundle = latest(old, new)
-        self._bundles.clear_cache()
+        self._bundles.clear_cache()  # The cache has the synthetic ConfigMaps that were built so far.
         for config, projection in self._projections.items():
             # A projection selects either one ClusterTrustBundle by its name, or several by their signer.
             if (projection.name or projection.signerName) in (bundle.metadata.name, bundle.spec.signerName):

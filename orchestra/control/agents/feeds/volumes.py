@@ -34,6 +34,7 @@ class VolumeFeed:
         self._sessions = sessions
         self._caches = VolumeCaches(informers)
         self._caches.volumes.add_index(_BY_HOLDER, holders)
+        # The dispatcher reads this, to wait until these informers have caught up with the store.
         self.informers = (self._caches.claims, self._caches.volumes)
         # By node: how many of its pods use each claim.
         self._claims: dict[str, Counter[str]] = {}
@@ -43,11 +44,11 @@ class VolumeFeed:
         return [informer.subscribe(self._changed) for informer in self.informers]
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """Returns the encoded updates for a newly connected agent, by their keys in its outbox."""
+        """Returns the encoded updates for a newly connected agent, each under its `_outbox_key`."""
         found: list[ApiObject] = [*self._caches.volumes.by_index(_BY_HOLDER, node)]
         for key in self._claims.get(node, ()):
             found += self._claim_objects(key)
-        return {_key(obj): encode_update(obj) for obj in found}
+        return {_outbox_key(obj): encode_update(obj) for obj in found}
 
     def _claim_objects(self, key: str) -> list[storage.PersistentVolume | storage.PersistentVolumeClaim]:
         """Returns the volumes whose spec.claimRef names a claim, and then the claim itself."""
@@ -96,7 +97,7 @@ class VolumeFeed:
 
     def _send(self, node: str, obj: ApiObject, *, removed: bool) -> None:
         if (session := self._sessions.get(node)) is not None:
-            session.outbox.push(_key(obj), encode_update(obj, removed=removed))
+            session.outbox.push(_outbox_key(obj), encode_update(obj, removed=removed))
 
 
 def _claim_uses(pod: core.Pod | None) -> set[tuple[str, str]]:
@@ -106,7 +107,7 @@ def _claim_uses(pod: core.Pod | None) -> set[tuple[str, str]]:
     return {(pod.spec.nodeName, key) for key in claim_keys(pod)}
 
 
-def _key(obj: ApiObject) -> Hashable:
+def _outbox_key(obj: ApiObject) -> Hashable:
     """Returns the key by which an outbox replaces an unsent update of the same object with a newer one."""
     # Agents identify these objects by name, not by uid. `number` is the numeric id of the kind.
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

@@ -2,8 +2,7 @@
 
 The garbage collector, the namespace controller and the autoscalers use it to list, watch, delete and scale
 such objects. Their schemas are unknown here, so only their metadata and their scale subresource are parsed.
-As in Kubernetes, requests are made as the user system:kube-aggregator. AS_AGGREGATOR has the headers for
-that.
+As in Kubernetes, requests are made as the user system:kube-aggregator, by sending the AS_AGGREGATOR headers.
 
 `ExtensionClient` is the control plane's HTTPS client for such servers. Its `send` returns a whole response of
 at most `limit` bytes, and its `lines` yields a response line by line. An `ExtensionServer` is the address of
@@ -45,7 +44,7 @@ _FAIL_FAST_SECONDS: Final = 30.0
 # The limit on the number of objects of one kind, since the garbage collector keeps their metadata in memory.
 OBJECTS_MAX: Final = 100_000
 _PAGE_OBJECTS: Final = 500
-_PAGE_BYTES_MAX: Final = 8 << 20
+_RESPONSE_BYTES_MAX: Final = 8 << 20
 _WATCH_SECONDS: Final = 300
 _JSON: Final = "application/json"
 # An Accept header that asks for metadata only. `%s` becomes "List" for a list, and "" otherwise.
@@ -161,10 +160,12 @@ class AggregatedApiClient:
                 return found, _safe_string(list_metadata.get("resourceVersion"))
         raise Unavailable(f"the server of {kind} has more than {OBJECTS_MAX} objects")
 
-    async def watch(self, kind: RemoteKind, version: str) -> AsyncGenerator[tuple[str, RemoteObject], None]:
+    async def watch(
+        self, kind: RemoteKind, resource_version: str
+    ) -> AsyncGenerator[tuple[str, RemoteObject], None]:
         """Yields the type and the object of each event after a resourceVersion, until the watch times out."""
         query = {"watch": 1, "allowWatchBookmarks": 1, "timeoutSeconds": _WATCH_SECONDS}
-        target = f"{kind.path('')}?{urlencode(query | {'resourceVersion': version})}"
+        target = f"{kind.path('')}?{urlencode(query | {'resourceVersion': resource_version})}"
         headers = (*AS_AGGREGATOR, ("accept", _ACCEPT_METADATA % ""))
         seconds = _WATCH_SECONDS + _CALL_TIMEOUT_SECONDS
         try:
@@ -187,7 +188,10 @@ class AggregatedApiClient:
     async def mutate(
         self, kind: RemoteKind, namespace: str, name: str, change: Callable[[Any], object], *, uid: str
     ) -> None:
-        """Reads an object, applies `change`, and patches its ownerReferences and finalizers if needed."""
+        """Reads an object, applies `change`, and patches its ownerReferences and finalizers if needed.
+
+        `change` modifies a RemoteObject in place. Raises: PreconditionFailed if the uid is not `uid`.
+        """
         live = await self.get(kind, namespace, name)
         if live.metadata.uid != uid:
             raise PreconditionFailed(f'{kind} "{name}" has been replaced')
@@ -241,7 +245,13 @@ class AggregatedApiClient:
             payload = json.dumps(body).encode()
         try:
             return await self._remote.send(
-                server, method, target, headers, payload, seconds=_CALL_TIMEOUT_SECONDS, limit=_PAGE_BYTES_MAX
+                server,
+                method,
+                target,
+                headers,
+                payload,
+                seconds=_CALL_TIMEOUT_SECONDS,
+                limit=_RESPONSE_BYTES_MAX,
             )
         except RemoteError as error:
             if error.why is FailureCause.TIMEOUT:

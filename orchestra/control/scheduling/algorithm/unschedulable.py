@@ -37,7 +37,8 @@ REST_LIMIT_NS: Final = 5000 * NS_PER_MS
 class _ShapeGroup:
     """Unschedulable pods that fit the same nodes."""
 
-    # The shape that the pods share, after `add` has removed their rules or their unused labels.
+    # The shape that the pods share. If they would fit no node even without their rules, it omits the rules.
+    # Otherwise it omits the labels that no rule reads.
     shape: PodShape
     # The last reported rejection reasons, each with its number of nodes.
     reasons: tuple[tuple[str, int], ...]
@@ -45,10 +46,10 @@ class _ShapeGroup:
     is_outdated: bool = False
     # The label keys that `add` has removed from `shape`, because no rule used them at the time.
     dropped_label_keys: set[str] = field(default_factory=set)
-    # Each pod's item in `order`, by the pod's key.
-    pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
     # A heap of (-priority, arrival, key). Items that are not in `pods` are stale, and are skipped.
     order: list[tuple[int, int, str]] = field(default_factory=list)
+    # Each pod's current item in `order`, by the pod's key.
+    pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
 
 
 class UnschedulablePods:
@@ -62,10 +63,11 @@ class UnschedulablePods:
         # The groups that only affinity or spread rules keep from fitting. A change that frees no capacity,
         # such as placing another pod, may help them too.
         self._excluded_by_rules: dict[_ShapeGroup, None] = {}
+        # The groups that `pods_to_retry` has yet to check, as an ordered set.
         self._to_check: dict[_ShapeGroup, None] = {}
         # The former group of each released pod whose attempt is still to come, by the pod's key.
         self._released: dict[str, _ShapeGroup] = {}
-        # The view's version, and the position in its openings, when the last pass began.
+        # The view's version and its count of openings when the last pass began.
         self._version = cycle.view.version
         self._openings = cycle.view.openings.position
         # The time that the current pass has taken in earlier calls. It is 0 if no pass is unfinished.

@@ -51,13 +51,13 @@ def add_to_values(totals: NodesByValue, addends: Iterable[tuple[int, NodeSet]]) 
     """
     sums: NodesByValue = {}
     addends = list(addends)
-    for total, rest in totals.items():
+    for total, remaining in totals.items():
         for addend, nodes in addends:
-            if both := rest & nodes:
+            if both := remaining & nodes:
                 sums[total + addend] = sums.get(total + addend, 0) | both
-                rest ^= both
-        if rest:
-            sums[total] = sums.get(total, 0) | rest
+                remaining ^= both
+        if remaining:
+            sums[total] = sums.get(total, 0) | remaining
     return sums
 
 

@@ -28,20 +28,19 @@ def literal_issues(tree: ExprNode) -> Iterator[Issue]:
     """Yields the issues of a type-checked tree. Raises: CompileError if its patterns are too large."""
     yield from _pattern_issues(tree)
     # The nodes inside calls of format(), whose list of arguments may have mixed types.
-    exempt: set[ExprNode] = set()
+    inside_format: set[ExprNode] = set()
     for node in tree.walk():
-        if node.kind in ("list", "map") and node not in exempt:
+        if node.kind in ("list", "map") and node not in inside_format:
             yield from _mixed_type_issues(node)
         elif node.is_call("format"):
-            if node not in exempt:
-                exempt.update(node.walk())
+            if node not in inside_format:
+                inside_format.update(node.walk())
             yield from _format_issues(node)
         elif node.kind == "call" and node.name in _CONVERSIONS and node.args[0].kind == "const":
             try:
                 # Run the conversion now, only to see whether it fails. An `EvalRun` is the state of one
-                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` is the
-                # limit on Kubernetes' CEL cost. `work` is Orchestra's additional limit, for operations that
-                # are slow although Kubernetes gives them a low cost.
+                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` and `work`
+                # are two limits on how much it may compute.
                 run = EvalRun(slots=[], cost=CALL_COST_MAX, work=CALL_COST_MAX, patterns={})
                 node.overloads[0].function(run, node.args[0].value)
             except EvalError as error:
@@ -91,7 +90,7 @@ def _format_issues(call: ExprNode) -> Iterator[Issue]:
     try:
         for piece in formatting.parse_template(template.value, len(arguments.args)):
             # A clause is a placeholder such as %d. `check_kind` raises EvalError if it cannot format values
-            # of the argument's type. It takes `value_kind`, the name that this type has at run time.
+            # of the argument's type. `value_kind` is the name of that type at run time.
             if isinstance(piece, formatting.Clause):
                 argument = arguments.args[used]
                 offset = argument.offset

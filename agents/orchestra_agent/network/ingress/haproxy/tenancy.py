@@ -1,7 +1,7 @@
 """Keeps one namespace's wildcard host from taking over the hosts of another namespace's Ingresses.
 
 The ingress proxy is the HAProxy on each node that serves the Ingresses of all namespaces, on the same ports.
-A `routes.Host` is a host name with its routing rules, on the listening port that its field `front` names.
+A `routes.Host` has the routing rules for one host name on one listening port. `host.front` names that port.
 
 The proxy looks for a request's rule, and for its TLS certificate, first in the exact host and then in the
 matching wildcard hosts. So without this module, one namespace's `*.example.com` would get the requests for
@@ -35,7 +35,7 @@ def matching_wildcards(name: str) -> Iterator[tuple[str, bool]]:
 
 
 def _namespace_of(rule: routes.Rule) -> str:
-    # `source` is KIND/NAMESPACE/NAME.
+    # `source` is the object that the rule comes from, such as "Ingress/NAMESPACE/NAME".
     return rule.source.partition("/")[2].partition("/")[0]
 
 
@@ -57,6 +57,7 @@ def trusted_namespaces(host: routes.Host) -> set[str] | None:
 
 def _matches_everything(rule: routes.Rule) -> bool:
     has_conditions = rule.method or rule.headers or rule.query_parameters
+    # Prefixes are stored without a trailing slash, so the prefix "/" is "".
     return rule.path.type == routes.Match.PREFIX and not rule.path.value and not has_conditions
 
 

@@ -1,7 +1,8 @@
 """Implements an image's VOLUME instructions: each gets a directory with a copy of the image's files.
 
-That directory is on the node's own file system and not in the overlay, because images declare VOLUMEs for
-data that an overlay cannot hold, such as podman's layers. It is removed with the container's writable layer.
+That directory is on the node's own file system, and not in the overlayfs that is the container's root. Some
+programs need that: podman, for example, cannot keep its own overlay layers on an overlayfs. The directory is
+removed with the container's writable layer.
 
 A `MountSpec` describes one mount: the directory `source` on the node appears at `target` in the container.
 Its `volume` differs from `source` only for a subPath mount, which does not occur here. A `ProcessConfig` has
@@ -45,7 +46,7 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
     for number, path in enumerate(config["image_volumes"]):
         folder = f"{upper}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
-        # `in_image` says that the container's root file system comes from an image (optional in Orchestra).
+        # Orchestra can also run containers without an image. `in_image` says that this one has an image.
         mount.in_image = True
         # This setting asks for nodev, so that the container cannot open device files that lie in the volume.
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0
@@ -85,7 +86,7 @@ def fill(fd: int, mount: MountSpec) -> int:
             os.link(copy + first, copy + name)
         else:
             _copy(path + name, copy + name, status)
-    # Directories come after their files, because changing a file would change the directory's times.
+    # Attributes are copied last, because creating a file changes the times of its directory.
     for name, status in reversed(files):
         _copy_attributes(path + name, copy + name, status)
     return fd

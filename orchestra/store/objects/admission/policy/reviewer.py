@@ -6,6 +6,9 @@ without expressions never loads them.
 `Attributes` describes one request, as in Kubernetes' admission. Its `snapshot` is a cached copy of the
 cluster's webhook configurations, admission policies and bindings. `snapshot.memoized(bound_policies)` returns
 the policies that have a binding, and computes them only once for each snapshot.
+
+`policy.match.matching_form` returns the resource under which a policy's rules match a request, or None. With
+`matchPolicy: Equivalent`, that resource may be in another API group or version than the client has used.
 """
 
 from contextlib import suppress
@@ -32,7 +35,7 @@ class PolicyReviewer(Reviewer):
     """
 
     def __init__(self, objects: ParameterSource) -> None:
-        """`objects` is the store from which the objects that a binding's paramRef names are read."""
+        """`objects` is the store in which a binding's paramRef is looked up."""
         self._objects = objects
 
     def wants(self, attributes: Attributes) -> bool:
@@ -45,8 +48,6 @@ class PolicyReviewer(Reviewer):
         evaluation = await import_in_thread("orchestra.store.objects.admission.policy.evaluation")
         review = evaluation.PolicyReview(attributes, self._objects)
         for policy in attributes.snapshot.memoized(bound_policies):
-            # With `matchPolicy: Equivalent`, a rule may match the resource in another API group or version
-            # than the client has used. The result is None if no rule matches.
             matched_resource = policy.match.matching_form(attributes)
             # `selectors` has the policy's namespaceSelector and objectSelector.
             if matched_resource and await policy.match.selectors.matches(attributes):
