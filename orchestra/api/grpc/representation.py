@@ -45,8 +45,8 @@ _PLANNED_BYTES_MAX: Final = 16 << 10
 class ObjectRepresentation:
     """The representation of a built-in kind in requests and responses."""
 
-    # For a custom kind, the description of the API version that the request uses, such as v1beta1 of a
-    # CustomResourceDefinition. None for a built-in kind.
+    # For a custom kind, the API version that the request uses, such as v1beta1 of a CustomResourceDefinition.
+    # The handlers pass it on when they read or watch objects. None for a built-in kind.
     version: Resource | None = None
 
     def __init__(self, kind: Kind) -> None:
@@ -109,6 +109,7 @@ def _planned_objects(request: Any) -> tuple[ApiObject, ...]:
         raise BadRequest(f"only a dry run takes planned objects, and at most {_PLANNED_MAX}")
     planned = []
     for each in envelopes:
+        # The envelope's field `custom` holds an object of any custom kind.
         obj = None if each.HasField("custom") else unwrap(each)
         if obj is None or kind_of(obj) not in _PLANNED_KINDS:
             raise BadRequest(f"a planned object is one of: {', '.join(kind.kind for kind in _PLANNED_KINDS)}")
@@ -116,7 +117,7 @@ def _planned_objects(request: Any) -> tuple[ApiObject, ...]:
             raise BadRequest(f"a planned object may have {_PLANNED_BYTES_MAX} bytes")
         # Admission treats these like stored objects, and relies on those being valid.
         obj = with_defaults(obj)
-        # `lenient` marks a validation error that the gRPC API tolerates, for compatibility with old clients.
+        # A `lenient` violation breaks a rule that earlier releases did not enforce, and is tolerated here.
         if violations := [violation for violation in validate_create(obj) if not violation.lenient]:
             raise invalid(kind_of(obj).kind, obj.metadata.name, violations)
         planned.append(obj)

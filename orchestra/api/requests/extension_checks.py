@@ -4,6 +4,7 @@
 review, over the same path as a real write, and read the conditions of the APIServices. They write nothing.
 
 A `Hook` is one admission webhook of a webhook configuration. It `fails_open` if its failurePolicy is Ignore.
+Its `spec` is the webhook as configured, and its `rules` are `spec.rules`, prepared for matching.
 A `RemoteError` is a failed call to a webhook, and its `why` is the type of failure, a `FailureCause`.
 """
 
@@ -64,10 +65,10 @@ class ExtensionChecks:
         configurations = await objects.review_dispatcher.configurations.refresh()
         # `memoized` returns `WebhookIndex(configurations)` from a cache. Its `all` lists every webhook.
         hooks = configurations.memoized(WebhookIndex).all
-        all_kinds = objects.kinds.stored()
+        built_in_and_custom_kinds = objects.kinds.stored()
         # For each kind: its parsed CustomResourceDefinition, or None if it is built in. A definition's
         # `webhook` is its conversion webhook, and `storage` is its storage version.
-        definitions: list[Any] = [objects.kinds.definition(kind) for kind in all_kinds]
+        definitions: list[Any] = [objects.kinds.definition(kind) for kind in built_in_and_custom_kinds]
         webhook_faults = await asyncio.gather(
             *(self._check_admission(each) for each in hooks if each.rules),
             *(self._check_conversion(each) for each in definitions if each and each.webhook is not None),
@@ -85,26 +86,26 @@ class ExtensionChecks:
         error = await self._probe(client, self._synthetic_review(hook), seconds) or self._recent_failure(hook)
         # A phrase for the messages. It is set if a failure of the webhook would block the creation of the
         # pods that serve it, so that it could never recover.
-        own_pods = ""
+        deadlock_phrase = ""
         if await webhook_pods.self_admitted_pods(self._objects, hook) is not None:
-            own_pods = "has to admit its own pods"
+            deadlock_phrase = "has to admit its own pods"
             if hook.spec.matchConditions:
-                own_pods += ", unless its matchConditions leave them out"
+                deadlock_phrase += ", unless its matchConditions leave them out"
         if error is None:
-            if not own_pods:
+            if not deadlock_phrase:
                 return None
             namespace = client.service.namespace
             return Fault(
-                problem=f"{title} {own_pods}: once all of them are gone, no new one can be created",
+                problem=f"{title} {deadlock_phrase}: once all of them are gone, no new one can be created",
                 remedy=f"leave the namespace {namespace} out with a namespaceSelector: `orchestra edit "
                 f"{hook.kind.singular} {shlex.quote(hook.configuration)}`",
             )
         effect = "lets these writes pass unchecked" if hook.fails_open else "blocks these writes"
         problem = f"{title} {_describe_failure(client, error)}. It {effect}: {_describe_writes(hook)}"
-        if own_pods:
-            problem += f". No new pod of it can start, because it {own_pods}"
+        if deadlock_phrase:
+            problem += f". No new pod of it can start, because it {deadlock_phrase}"
         # `bypass_advice` tells the user how to turn the webhook off, so that its pods can be created again.
-        remedy = advice.bypass_advice(hook, error.why) if own_pods else advice.remedy(hook, error.why)
+        remedy = advice.bypass_advice(hook, error.why) if deadlock_phrase else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
     async def _check_conversion(self, definition: Any) -> Fault | None:
@@ -128,18 +129,18 @@ class ExtensionChecks:
         # `remote` is the store's HTTP client for calls to webhooks.
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
-        bounds: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
+        time_and_size_limits: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
         async with self._probe_slots:
             try:
                 server, path = webhook_server(client)
                 try:
-                    answer = await send(server, "POST", path, headers, review, **bounds)
+                    answer = await send(server, "POST", path, headers, review, **time_and_size_limits)
                 except RemoteError as error:
                     if error.why is not FailureCause.REFUSED:
                         raise
                     # The cause is also REFUSED if the server closed the connection without a response, as
                     # when its handler crashes on the synthetic review. Any response to a GET shows it is up.
-                    await send(server, "GET", path, **bounds)
+                    await send(server, "GET", path, **time_and_size_limits)
                     return None
             except RemoteError as error:
                 return error
@@ -149,7 +150,7 @@ class ExtensionChecks:
 
     def _recent_failure(self, hook: Hook) -> RemoteError | None:
         """Returns a recent failure of a real call, if it is of a type that the probe may not reproduce."""
-        # `records` has the outcomes of this API server's calls to each webhook for real writes.
+        # The outcome of this API server's calls for real writes. A success resets `failure` to None.
         record = self._objects.webhooks.calls.records.get(hook.key)
         failure = record.failure if record else None
         if failure is None or failure.why not in (FailureCause.BAD_ANSWER, FailureCause.TIMEOUT):

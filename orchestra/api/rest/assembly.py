@@ -25,8 +25,7 @@ def rest_api(
 ) -> RestApi:
     """Returns the REST API with all its routes.
 
-    server: the master's gRPC API. The REST API shares its connections to node agents and to the leader (the
-    master that runs the controllers).
+    server: the master's gRPC API, whose services, such as the streams to pods, the REST API uses too.
     gate: authenticates and authorizes requests. If it is None, every request is allowed.
     contact_problem: returns why this master has lost contact with the other masters, or "" if it has not.
     The default, `str`, always returns "".
@@ -38,9 +37,9 @@ def rest_api(
 
     async def metrics() -> Metrics:
         collected = await server.metrics()
-        # `all_metrics` is not None if the master runs as several processes. `collected` then already includes
-        # the REST metrics of all of them.
-        if server.all_metrics is None:
+        # If the master runs as several processes, `collected` already includes the REST metrics of all.
+        is_single_process = server.all_metrics is None
+        if is_single_process:
             api.add_metrics(collected)
         return collected
 
@@ -53,7 +52,7 @@ def rest_api(
     if gate is not None:
         # The resources of authentication.k8s.io and authorization.k8s.io, such as TokenReview.
         add_reviews(routes, gate)
-        # The subresource `serviceaccounts/token`, and the paths of the tokens' issuer.
+        # The subresource `serviceaccounts/token`, and OIDC discovery for those tokens.
         add_tokens(routes, objects, gate)
     # The subresources of pods that need a stream to a node, such as `log` and `exec`.
     add_pod_streams(routes, objects, server.pod_streams)

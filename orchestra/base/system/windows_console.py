@@ -25,6 +25,7 @@ _READ_UNITS: Final = 4096
 
 def _call(function: str, descriptor: int, *arguments: object) -> bool:
     """Calls a function of kernel32 with the handle of a file descriptor. Returns whether it succeeded."""
+    # Typed as Any, because type checkers know `ctypes.windll` only on Windows.
     windows: Any = ctypes
     handle = ctypes.c_void_p(importlib.import_module("msvcrt").get_osfhandle(descriptor))
     return bool(getattr(windows.windll.kernel32, function)(handle, *arguments))
@@ -75,8 +76,9 @@ def read(descriptor: int) -> bytes:
     data = b""
     while _call("ReadConsoleW", descriptor, units, _READ_UNITS, ctypes.byref(count), None) and count.value:
         data += units.raw[: 2 * count.value]
-        # The second half of a surrogate pair may come with the next read.
-        if not 0xD8 <= data[-1] <= 0xDB:
+        # After the first half of a surrogate pair, read again to get the second half.
+        ends_with_high_surrogate = 0xD8 <= data[-1] <= 0xDB
+        if not ends_with_high_surrogate:
             break
     text = data.decode("utf-16-le", "replace")
     if (mode_of(descriptor) or 0) & _ENABLE_LINE_INPUT:

@@ -82,9 +82,9 @@ FLAGS = (
 )
 
 
-def check_join(words: list[str]) -> None:
-    """Raises UsageError for a damaged join string, so that it is not mistaken for a master's address."""
-    text = ",".join(words)
+def check_join(flag_values: list[str]) -> None:
+    """Raises UsageError if --join has a damaged join string, so that it is not mistaken for an address."""
+    text = ",".join(flag_values)
     # In a join string, "@" precedes the masters' addresses. A plain address has no "@".
     if is_join_string(text) or "@" in text:
         parse_join_string(text)
@@ -117,6 +117,7 @@ def apply_join_string(options: Any, given_flags: set[str]) -> JoinString | None:
     if port.isdecimal() and int(port):
         # Other masters connect to `peer_listen`. By default it is the port after the API's.
         options.peer_listen = options.peer_listen or f"{host_of(options.listen)}:{int(port) + 1}"
+        # `advertise` is the API address that others connect to, so it cannot be a wildcard such as 0.0.0.0.
         if is_wildcard(options.listen) and not options.advertise:
             options.advertise = host_port(_own_host(options.join), int(port))
     return join
@@ -148,8 +149,7 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
-    # Imported late, because it imports `cryptography.x509`. `master.py` has to import that package first, in
-    # a way that skips compiling its slow regular expressions.
+    # Imported late: it imports `cryptography.x509`, which is slower until `master.py` has run `import_x509`.
     from orchestra.security.pki.certificates import alternative_name
 
     for name in options.tls_san:

@@ -23,10 +23,10 @@ _OUTCOMES: dict[int, Outcome] = {
 class WriteCalls(KindCalls):
     """A base class of Client. Objects are protobuf messages, or manifests as dictionaries.
 
-    A custom resource has no protobuf message. It can also be passed as a ParsedObject, which holds its JSON
-    content and its `metadata`. If `obj` is a message or a ParsedObject, the result has the same type
-    (ObjectOrAnyT). Requests and responses wrap the object in an "envelope": the message `api.Object`, which
-    can hold any kind.
+    A custom resource has no protobuf message. It is passed as a dictionary or as a ParsedObject, which holds
+    its JSON content and its `metadata`. Requests and responses wrap the object in an "envelope": the message
+    `api.Object`, which can hold any kind. If `obj` is a message or a ParsedObject, `from_envelope` with
+    `like=obj` returns the same type (ObjectOrAnyT).
 
     `_call`, from KindCalls, chooses an API server (`endpoint`), and makes a gRPC call to it. The lambda
     selects the RPC, such as Create of the gRPC service `objects`. `write=True` forbids retrying a call that
@@ -115,7 +115,7 @@ class WriteCalls(KindCalls):
         return self._remember_if_definition(from_envelope(answer.object, like=obj), dry_run), outcome
 
     async def _to_envelope_when_served(self, obj: ApiObject | Mapping[str, Any]) -> api.Object:
-        """Wraps an object for a request. For a custom resource, waits until a just written CRD is served."""
+        """Wraps an object. If this client has just written its CRD, waits until the kind is served."""
         envelope = to_envelope(obj)
         if envelope.HasField("custom"):
             await self._await_definition(envelope.custom.api_version, envelope.custom.kind)

@@ -82,7 +82,9 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
         # This checks whether AppArmor restricts user namespaces. Without them, the agent cannot mount an
         # image, and runs the container's command directly from the machine's file system.
         (rootless.why_no_namespaces(), "images are ignored"),
+        # Without subordinate ids, a container has only one uid, and cannot switch to another.
         (why_no_ids, "images cannot change their user"),
+        # An agent with `--network host` has no pod network: its pods use the machine's addresses.
         (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
     ):
         problem, _, remedy = why.partition(": ")
@@ -96,8 +98,8 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
 
     `has_routes` says that the cluster is known to have routes. Without routes, nothing is checked.
     """
-    # The user may lack the credentials to ask the cluster whether it has routes. The file kept/proxy shows it
-    # too: the agent saves the routes there once it has received any.
+    # The user may lack the credentials to ask the cluster whether it has routes. So also look for the file
+    # kept/proxy, in which the agent saves the routes once it has received any.
     if AGENT not in purpose.roles or not (
         has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
     ):
@@ -165,7 +167,7 @@ def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
             found.append(Finding(f"the {role} is set up here but does not run", remedy, is_fatal=True))
-    # For the roles in `installed`, the checks do not report a port that is in use as a conflict. That
-    # includes a stopped agent, because the VXLAN device that it has created still occupies its UDP port.
-    installed = running.keys() | (flags.keys() & {AGENT})
-    return MachinePurpose(frozenset(flags), frozenset(installed), flags), found
+    # The checks do not report a conflict if a port of these roles is in use. A stopped agent counts,
+    # because the VXLAN device that it has created still occupies its UDP port.
+    roles_holding_ports = running.keys() | (flags.keys() & {AGENT})
+    return MachinePurpose(frozenset(flags), frozenset(roles_holding_ports), flags), found

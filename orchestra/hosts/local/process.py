@@ -112,7 +112,7 @@ class LocalProcess:
     started_at: float = 0.0
     # The cluster's task that waits for the process to exit, and restarts it.
     watcher: asyncio.Task[None] | None = None
-    # Is set at each start, and cleared while an automatic restart is pending.
+    # Lets a caller wait for an automatic restart. It is cleared while one is pending, and set at each start.
     started: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property

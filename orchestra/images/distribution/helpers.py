@@ -59,6 +59,7 @@ class _Output(asyncio.SubprocessProtocol):
         self.exited = asyncio.Event()
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
+        # One extra byte is kept, so that parsing can tell that the output was too long.
         self.printed[fd] = (self.printed[fd] + data)[: _OUTPUT_BYTES_MAX + 1]
 
     def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
@@ -105,13 +106,13 @@ async def _query_helper(name: str, host: str) -> Login:
     return Login(identity_token=secret) if user == _IDENTITY_USER else Login(user, secret)
 
 
-async def _run(path: str, server: str) -> tuple[int | None, _Output]:
+async def _run(path: str, registry: str) -> tuple[int | None, _Output]:
     """Runs a helper. It is killed when time is up, or if this is cancelled. Raises: OSError, TimeoutError."""
     process, output = await asyncio.get_running_loop().subprocess_exec(_Output, path, "get")
     try:
         stdin = process.get_pipe_transport(0)
         assert isinstance(stdin, asyncio.WriteTransport)
-        stdin.write(server.encode())
+        stdin.write(registry.encode())
         stdin.close()
         async with asyncio.timeout(_TIMEOUT_S):
             await output.stdout_closed.wait()

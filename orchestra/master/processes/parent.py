@@ -1,9 +1,11 @@
-"""The parent process of a master (a control plane server) that runs as several processes.
+"""The parent process of a master that runs as several processes.
+
+A master is a server with the cluster's API, store and control plane. Here "control plane" means only the
+scheduler, the controllers, and the server side of the node agents' gRPC streams.
 
 The parent keeps the store and the listening socket. It starts some children for the API, and one for the
-control plane: the scheduler, the controllers, and the server side of the node agents' gRPC streams. It
-restarts children that fail, and hands each accepted connection to one of them. It calls a child's methods
-over a socket, the child's `link`. If that socket has closed, a call raises StoreUnavailable.
+control plane. It restarts children that fail, and hands each accepted connection to one of them. It calls a
+child's methods over a socket, the child's `link`. If that socket has closed, a call raises StoreUnavailable.
 
 A master can also start as one process, and create the `Parent` when the cluster reaches a configured number
 of nodes. The control plane then keeps running in this process until the control plane's child is ready.
@@ -269,7 +271,7 @@ class Parent:
         return term
 
     async def _lead(self) -> None:
-        """In every term, runs the health checks and backups, which need the Raft member in this process."""
+        """In every term, checks the masters' health and takes backups. Both need this process's store."""
         parts = self._parts
         with contextlib.suppress(StoreUnavailable):
             while True:
@@ -280,7 +282,7 @@ class Parent:
                 )
                 async with Supervisor("leader") as tasks:
                     tasks.start("events", recorder.run)
-                    # Starts the health checks and the backups. A backup calls the method `Parent.parts`.
+                    # Starts the health checks and backups. A backup's `items` come from `self.parts()`.
                     self._backend.lead(tasks, recorder, items=self)
                     # Report these tasks too, except the first, "events". The control plane already reports a
                     # task with that name.
@@ -291,7 +293,7 @@ class Parent:
                         parts.extra_actors = self._tasks.status
 
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
-        """Yields the built-in registry's images and the PersistentVolumes' data for a scheduled backup.
+        """Yields, in pieces, the built-in registry's images and the PersistentVolumes' data for a backup.
 
         They come from the control plane's child, because only it can reach the node agents, which have the
         volumes.
@@ -303,9 +305,10 @@ class Parent:
         except TimeoutError:
             raise Unavailable("the control plane of this master does not run") from None
         process = self._processes[CONTROLLERS]
-        async with contextlib.aclosing(process.link.items("backup_parts", images, volumes)) as parts:
-            async for part in parts:
-                yield part
+        # `link.items` runs a generator in the child, and yields its results.
+        async with contextlib.aclosing(process.link.items("backup_parts", images, volumes)) as pieces:
+            async for piece in pieces:
+                yield piece
 
     def _hand_over(self, transport: asyncio.BaseTransport, first_bytes: bytes) -> bool:
         """Hands a new connection to a child. Returns True if this process must drop it, and not serve it."""
@@ -317,11 +320,12 @@ class Parent:
             # Once the control plane has left this process, do not serve such a connection here: every call on
             # it would have to be forwarded to the child. If the child is not ready, drop the connection, so
             # that its client tries another master. If there is no other master, send it to the child anyway.
-            may_wait = self._control_plane_moved.is_set() and len(self._backend.names()) == 1
-            if control is not None and (control.is_ready or may_wait):
+            must_send_to_child = self._control_plane_moved.is_set() and len(self._backend.names()) == 1
+            if control is not None and (control.is_ready or must_send_to_child):
                 connection_handoff.send(control.connections, transport, first_bytes)
                 return True
             return self._control_plane_moved.is_set()
+        # A child can take connections if it is ready, and has recently answered an `exchange`.
         candidates = [
             each
             for each in self._processes.values()

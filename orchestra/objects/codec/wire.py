@@ -18,12 +18,12 @@ FIELDS_MAX = 50_000
 DEPTH_MAX = 64
 # Protobuf's parser accepts no deeper message.
 _COUNTED_DEPTH_MAX = 100
-# A parsed message takes memory for each field that its type declares, set or not. So `count_values` adds the
-# number of declared fields divided by this: 2 for each message whose type declares 22 fields.
+# A decoded message takes memory for each field that its type declares, set or not. So in a nested message,
+# this many declared fields count as one more value.
 _FIELDS_PER_VALUE = 11
 # The names of the protobuf fields that hold JSON text, as in Kubernetes' RawExtension.
 _JSON_FIELDS = ("raw", "Raw")
-# That JSON is not parsed here. Instead, every four commas or opening brackets in it count as one value.
+# That JSON is not parsed here. As an estimate, this many commas or opening brackets in it count as one value.
 _JSON_MARKS_PER_VALUE = 4
 # A map's entry is encoded as a message with two fields: the key and the value.
 _MAP_ENTRY_FIELDS = 2

@@ -1,7 +1,4 @@
-"""Defines `Finding`, the result of every health check of the web dashboard and of `orchestra doctor`.
-
-That command looks for faults, and tells the user how to repair them.
-"""
+"""Defines `Finding`, the result of a health check in the web dashboard or the command `orchestra doctor`."""
 
 from collections.abc import Iterable, Sequence
 

@@ -53,7 +53,7 @@ _LOSS_OF_A_PAIR: Final = (
 
 
 def send_only_nodes(ready: Sequence[core.Node]) -> list[str]:
-    """Returns the names of the unready nodes whose packets reach a ready node, but that get none from it.
+    """Returns the names of the unready nodes that can send packets to a ready node, but not receive from it.
 
     It reads the reports of the `ready` nodes. PacketsDoNotArrive means that the reporting node gets packets
     from the node `fault.peer`, but that its own packets do not arrive there.
@@ -85,7 +85,9 @@ def path_findings(ready: Sequence[core.Node]) -> Iterator[Finding]:
     explained: set[frozenset[str]] = set()
     for fault_type in PathFaultType:
         unexplained = [
-            each for each in reports if each[1].type is fault_type and _pair(*each) not in explained
+            (node, fault)
+            for node, fault in reports
+            if fault.type is fault_type and _pair(node, fault) not in explained
         ]
         explained.update(_pair(*each) for each in unexplained)
         yield from _findings(fault_type, unexplained)
@@ -115,9 +117,9 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         reports = [each for each in reports if each not in covered]
         is_pair = fault_type is PathFaultType.PacketLoss and len(peers[worst]) == 1
         problem, remedy = _LOSS_OF_A_PAIR if is_pair else _TEXTS[fault_type]
-        percent = round(sum(fault.percent for _, fault in covered) / len(covered))
+        loss_percent = round(sum(fault.percent for _, fault in covered) / len(covered))
         yield Finding(
-            problem.format(node=worst, others=abbreviate_names(sorted(peers[worst])), percent=percent),
+            problem.format(node=worst, others=abbreviate_names(sorted(peers[worst])), percent=loss_percent),
             remedy,
             # Only a fault that keeps the whole cluster from working is fatal.
             is_fatal=False,

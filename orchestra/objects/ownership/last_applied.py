@@ -48,6 +48,7 @@ def _without_annotation(value: dict[str, Any]) -> dict[str, Any]:
 def _last_applied_manifest(form: VersionForm, live: dict[str, Any]) -> dict[str, Any] | None:
     """Returns the manifest in the annotation, or None if it is missing, invalid or of another API version."""
     try:
+        # This is `json.loads`, except that it does not hold the GIL for a whole large document.
         last = large_json.loads(_annotations(live).get(LAST_APPLIED, ""))
     except (ValueError, RecursionError):
         return None
@@ -90,7 +91,8 @@ def take_over_client_side_fields(
 ) -> tuple[dict[str, Any], Entries]:
     """Transfers the fields of a client-side apply to `owner`, and removes the annotation from `value`.
 
-    `value` is the JSON of the object after the server-side apply. Returns it and the new managed fields.
+    The caller does this only for the manager ORCHESTRA. `value` is the JSON of the object after the
+    server-side apply. Returns it and the new managed fields.
 
     Client-side apply has left an entry with the operation Update, which owns the annotation. That entry is
     deleted, and `owner` gets those of its fields that are in the last applied manifest. Its other fields are

@@ -1,8 +1,8 @@
 """The strategy for ReplicationController: how the API server defaults, validates and prints this kind.
 
-A ReplicationController is the predecessor of a ReplicaSet, and `ReplicasStrategy` has what the two share. Its
-selector is a plain map of labels. The base class in `strategy.py` documents each attribute and hook of a
-strategy.
+A ReplicationController is the predecessor of a ReplicaSet, and has a plain map of labels as its selector.
+`ReplicasStrategy` has what the two kinds share. The base class in `strategy.py` documents each attribute and
+hook of a strategy.
 """
 
 from orchestra.objects.defaults import set_if_absent, set_pod_spec_defaults

@@ -26,11 +26,11 @@ def drop_message(direction: str, peer: str, protocol: int, port: int, policies: 
     many addresses (`peer` is "") or many ports (`protocol` is 0). `policies` names the policies that isolate
     the pod.
     """
-    name = _PROTOCOLS.get(protocol, f"protocol {protocol}")
+    protocol_name = _PROTOCOLS.get(protocol, f"protocol {protocol}")
     if not protocol:
         ports = "many ports"
     else:
-        ports = f"port {port}/{name}" if port else name
+        ports = f"port {port}/{protocol_name}" if port else protocol_name
     names = ", ".join(policies[:_NAMES_SHOWN])
     if len(policies) > _NAMES_SHOWN:
         names += f" and {len(policies) - _NAMES_SHOWN} more"

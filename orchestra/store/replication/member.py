@@ -5,11 +5,12 @@ majority has stored it and this member has applied it. This module assembles the
 
 - The "core" is the Raft algorithm without I/O. Its `commit` is the commit index, and its `durable` the index
   of the last entry on disk. On the leader, `progress()` has each follower's id (`node`) and match index.
-- The "driver" is the loop that does the core's I/O. It also advances the core's clock in "ticks".
+- The "driver" is the loop that does the core's I/O. It also advances the core's clock in "ticks". Its
+  `writer` appends to the log on disk.
 - The "machine" is the key-value state machine to which committed entries are applied.
 - `ReplicatedLog` tracks the unanswered requests: writes (`proposals`), `reads`, and `pb.Ask`s, which only the
-  leader can answer (`leader`). Its `read_barrier` waits until all writes answered so far are applied here.
-- `Reconfiguration` carries out membership changes on the leader.
+  leader can answer. `leader.ask` sends one. `read_barrier` waits until all answered writes are applied here.
+- `LeaderService` answers `pb.Ask`s on the leader. It passes membership changes to `Reconfiguration`.
 - `MemberLinks` keeps the transport connected to all members.
 - `MemberTasks` calls `_fail` if a background task crashes. The other parts register their tasks with `watch`.
 - `MemberElection` (`self.election`) chooses the master that runs the scheduler and the controllers. When this
@@ -102,6 +103,7 @@ class Member:
         rng: random.Random,
     ) -> None:
         """Assembles the member and starts its tasks. Only `open` calls this."""
+        # The open data directory, with the machine, the mark and the log entries that were read from it.
         directory = files.directory
         self._files = files
         self._transport = transport
@@ -117,9 +119,9 @@ class Member:
         # Tracks whether this member can serve requests. `contact.problem` is "" while it can, and otherwise
         # says that it is cut off from its leader or far behind it.
         self.contact = GroupContact()
-        # A watchdog for the event loop, which the master installs. It is called with (term, leader's id) at
-        # each heartbeat interval, and with (0, 0) to turn it off. If a call is overdue, the loop is blocked.
-        # A thread then tells the peers that this member is still alive, so that they start no election.
+        # Feeds a watchdog thread; the master replaces this no-op. It is called with (term, leader's id) at
+        # each heartbeat interval, or with (0, 0) to turn the watchdog off. If a call is overdue, the event
+        # loop is blocked, and the thread tells the peers that this member is alive, to prevent an election.
         self.report_on_time: Callable[[int, int], None] = lambda term, leader: None
         self._heartbeat_ticks = settings.heartbeat_ticks
         self._tick_count = 0
@@ -280,7 +282,7 @@ class Member:
 
     @property
     def term(self) -> int:
-        """Raft's term."""
+        """The current Raft term."""
         return self.core.term
 
     @property
@@ -401,7 +403,7 @@ class Member:
         await self._requests.leader.ask(pb.Ask(member_promote=id))
 
     async def move_leader(self, to: int = 0) -> None:
-        """Transfers the leadership to member `to`, or with 0 to the best available follower.
+        """Transfers the leadership to member `to`. With 0, the leader chooses a follower that is up to date.
 
         Raises: CannotLead, StoreUnavailable.
         """
@@ -415,8 +417,9 @@ class Member:
         self._driver.core.set_cold(cold)
 
     async def publish_addresses(self, api_address: str, etcd_address: str) -> None:
-        """Writes this member's addresses to the membership, and retries until that is done.
+        """Writes this master's addresses to the membership, and retries until that is done.
 
+        `etcd_address` is that of the master's etcd-compatible API, or "" if it serves none.
         Raises: StoreUnavailable when the member closes.
         """
         self.api_address = api_address

@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra_agent.images.puller import overlay
 
-# These prefixes include overlayfs' own attributes, with which a layer could expose files outside itself.
+# overlayfs' own attributes have these prefixes. A layer that set them could expose files outside the layer.
 _FORBIDDEN_PREFIXES: Final = (b"trusted.", b"user.overlay.")
 # These attributes grant permissions, so a failure to set them is an error, unless the file system does not
 # support them. All others are best effort.
@@ -27,8 +27,8 @@ _IGNORED_ERRNOS: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSPC,
 def write_attributes(file: int | bytes, attributes: Mapping[bytes, bytes]) -> None:
     """Sets extended attributes on a file descriptor or a path, without following a symbolic link.
 
-    It skips forbidden attributes, and attributes that the file system does not support. An unprivileged
-    process (not root, or root in a user namespace that maps no other uid) sets only `user.*` attributes.
+    It skips forbidden attributes, and attributes that the file system does not support. A process that cannot
+    chown files (it is not root, or its user namespace maps no other uid) sets only `user.*` attributes.
 
     Raises: OSError.
     """

@@ -66,8 +66,8 @@ def call_in(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P
     if syscalls.is_host_root():
         with entered(namespace):
             return function(*args, **kwargs)
-    # This process is at most root within a user namespace, so it could not switch back to the machine's
-    # network namespace. Instead a temporary thread enters `namespace`, runs the function, and then ends.
+    # This process is not root on the machine (at most within a user namespace), so it could not switch back
+    # to the machine's network namespace. So a temporary thread enters `namespace` instead.
     with ThreadPoolExecutor(1) as thread:
         thread.submit(syscalls.setns, namespace, syscalls.CLONE_NEWNET).result()
         return thread.submit(function, *args, **kwargs).result()
@@ -85,15 +85,15 @@ def in_pod_network(function: Callable[P, T]) -> Callable[P, T]:
     return wrapper
 
 
-def pod_network_socket(family: int, kind: int, protocol: int) -> socket.socket:
+def pod_network_socket(family: int, socket_type: int, protocol: int) -> socket.socket:
     """Opens a socket in the namespace of the node's pod network. Raises: OSError."""
-    return in_pod_network(socket.socket)(family, kind, protocol)
+    return in_pod_network(socket.socket)(family, socket_type, protocol)
 
 
-def socket_towards(host: str, kind: int, protocol: int = 0) -> socket.socket:
+def socket_towards(host: str, socket_type: int, protocol: int = 0) -> socket.socket:
     """Opens a non-blocking socket in the namespace from which `host` can be reached. Raises: OSError."""
     open_socket = in_pod_network(socket.socket) if pod_network.is_internal_address(host) else socket.socket
-    sock = open_socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind, protocol)
+    sock = open_socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket_type, protocol)
     sock.setblocking(False)
     return sock
 

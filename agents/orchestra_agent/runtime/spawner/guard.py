@@ -9,7 +9,7 @@ when a process changes its user, as PostgreSQL does.
 
 The guard recognizes the containers' processes by a "mark" that they inherit from the spawner: a value in the
 resource limit RLIMIT_LOCKS, which Linux ignores. The mark is derived from `node_tag`, a random number that
-identifies this node. `process_tags` searches the machine's processes for it.
+identifies this node. The module `process_tags` finds the processes that have the mark.
 """
 
 # A guard that was started before an upgrade imports `sweep` from the upgraded files. So neither this module
@@ -47,8 +47,8 @@ class GuardProcess:
         if self.pid or os.getpid() == 1:
             return
         # The directory that contains `orchestra_agent`.
-        packages = __file__.rsplit("/", 4)[0]
-        sweep_command = [sys.executable, "-I", "-S", "-c", _SWEEP, packages, str(node_tag)]
+        import_path = __file__.rsplit("/", 4)[0]
+        sweep_command = [sys.executable, "-I", "-S", "-c", _SWEEP, import_path, str(node_tag)]
         read, write = os.pipe2(os.O_CLOEXEC)
         try:
             self.pid = os.posix_spawn(

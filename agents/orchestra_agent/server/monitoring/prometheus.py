@@ -28,10 +28,10 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
     states: Counter[str] = Counter()
     for worker in registry:
         pod = {"namespace": worker.pod.metadata.namespace, "pod": worker.pod.metadata.name}
-        total = usage.get(worker.uid)
-        if total is not None:
-            metrics.counter("pod_cpu_usage_seconds_total", _CPU, total.cpu_millis_total / 1000, **pod)
-            metrics.gauge("pod_memory_working_set_bytes", _MEMORY, total.memory_bytes, **pod)
+        pod_usage = usage.get(worker.uid)
+        if pod_usage is not None:
+            metrics.counter("pod_cpu_usage_seconds_total", _CPU, pod_usage.cpu_millis_total / 1000, **pod)
+            metrics.gauge("pod_memory_working_set_bytes", _MEMORY, pod_usage.memory_bytes, **pod)
         for state in worker.state.containers:
             # An active container is starting, running or stopping. A DONE one has ended and is not restarted.
             if state.is_active:
@@ -40,8 +40,8 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
                 states["exited"] += 1
             else:
                 states["created"] += 1
-            # `state.plan.name` is the container's name in the pod spec. `state.run` increases at each
-            # restart.
+            # `plan.name` is the container's name in the pod spec, and `run` increases at each restart. The
+            # runner, which starts the pod's containers, gives each run a name of its own in the runtime.
             name_in_runtime = worker.runner.name(state.plan.name, state.run)
             found = usage.get(name_in_runtime)
             if found is None:

@@ -1,8 +1,8 @@
 """Tracks the ServiceAccount tokens of all pods on a node, so that they can be renewed or stopped together.
 
-`pod_tokens.py` fetches and writes the tokens of one pod. The master (control plane server) also sends a first
-token along with a new pod, which saves a request. This module keeps each such *offered* token until the task
-that runs its pod takes it.
+`pod_tokens.py` fetches and writes the tokens of one pod. To save a request, the master (control plane server)
+may send a pod's automounted token along with the new pod. This module keeps each such *offered* token until
+the task that runs the pod takes it.
 """
 
 from typing import Final, Protocol

@@ -64,13 +64,13 @@ class Dashboard:
         """
         if request.method not in ("POST", "DELETE"):
             raise NotSupported("a session is begun with POST and ended with DELETE")
-        # The connection on which the request has arrived. `is_local` tests whether its peer is this machine.
-        origin = request.origin
+        connection = request.origin
         # `WebContext.token` extracts the bearer token from the Authorization header.
         credential = WebContext(request).token
         cluster_requires_authentication = self._gate.keys.is_secure
+        # `is_local` tests whether a socket's peer is this machine.
         if cluster_requires_authentication and not (
-            origin.has_tls or (origin.socket and is_local(origin.socket))
+            connection.has_tls or (connection.socket and is_local(connection.socket))
         ):
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"

@@ -29,8 +29,8 @@ class V2ProtobufWriter(V2JsonWriter):
     """Encodes the document in parts that are cached separately, such as the paths of one custom kind.
 
     A part is some of the entries of the document's `paths`, or of its `definitions`. The argument `members`
-    has these entries as (name, JSON value) pairs, with None wherever the caller may pause. `is_first` is
-    unused here: the base class needs it to put commas between the parts.
+    has these entries as (name, JSON value) pairs, with None wherever the caller may pause. A None is encoded
+    as b"". `is_first` is unused here: the base class needs it to put commas between the parts.
     """
 
     def definitions(self) -> Definitions:
@@ -127,7 +127,7 @@ def _schema(value: Json | bytes) -> bytes:
 def _schema_in_steps(value: Json) -> Steps:
     """Encodes one level of a Schema, and yields for a pause within long lists.
 
-    The caller works bottom up, so the schemas nested in `value` are protobuf bytes already.
+    The schemas nested in `value` have been through this function already, and so are protobuf bytes.
     """
     parts = []
     for key, inner in value.items():
@@ -192,7 +192,8 @@ _NON_BODY_PARAMETER_FIELDS: Final = {
     "description": _string_field(3),
     "name": _string_field(4),
 }
-# The encoders of the message Parameter, by the value of `in`.
+# The encoders of the message Parameter, by the value of `in`. Its field 1 is a BodyParameter. Its field 2 is
+# a NonBodyParameter, whose field 3 is for a query parameter, and field 4 for a path parameter.
 _PARAMETERS: Final = {
     "body": _message_field(1, _object_encoder(_BODY_PARAMETER_FIELDS, extensions_field=6)),
     "query": _message_field(
@@ -228,11 +229,11 @@ _operation = _object_encoder(
     },
     extensions_field=13,
 )
-_METHODS: Final = {"get": 2, "put": 3, "post": 4, "delete": 5, "patch": 8}
+_METHOD_FIELD_NUMBERS: Final = {"get": 2, "put": 3, "post": 4, "delete": 5, "patch": 8}
 _path_item = _object_encoder(
     {
         "parameters": _repeated_field(9, _parameter),
-        **{name: _message_field(index, _operation) for name, index in _METHODS.items()},
+        **{method: _message_field(number, _operation) for method, number in _METHOD_FIELD_NUMBERS.items()},
     },
     extensions_field=10,
 )

@@ -1,7 +1,7 @@
 """Validates writes to a pod's status, for `PodStrategy`, which has the API server's rules for pods.
 
-Most come from the node agent (Orchestra's kubelet), and AGENT_CONDITIONS are the pod conditions that it sets.
-This code runs very often, so it copies protobuf's repeated fields to lists (`[:]`), which iterate faster.
+Most of these writes come from the node agent (Orchestra's kubelet), and they are frequent. For speed, this
+code copies protobuf's repeated fields to lists (`[:]`), which iterate faster.
 
 `errors.check` records the message that its function, such as `ip_problem`, returns for an invalid text.
 `errors.lenient` is for rules that an earlier release of Orchestra did not enforce. Breaking one fails a write
@@ -30,6 +30,7 @@ def validate_pod_status_update(errors: FieldErrors, new: core.Pod, old: core.Pod
     lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
     old_condition_types = {condition.type for condition in old.status.conditions[:]}
     for index, condition in enumerate(status.conditions[:]):
+        # The condition types that the node agent sets (AGENT_CONDITIONS) are known to be valid.
         if condition.type not in AGENT_CONDITIONS and condition.type not in old_condition_types:
             errors.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
     container_names = set[str]()

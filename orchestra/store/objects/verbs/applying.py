@@ -13,7 +13,7 @@ The base class `Writer` provides these helpers:
 
 - `_run_pure` runs a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size in
   bytes.
-- `_with_custom_version` points `write_options.view` at a version of a custom kind's current CRD.
+- `_with_custom_version` looks up the request's API version in a custom kind's CRD, and sets `view` to it.
 - `_custom.writer` builds the CreateWrite or UpdateWrite for a custom kind.
 - `_managers` records managed fields. Its `form_in_version` returns a kind's Resource for an apiVersion.
 - `_retrier` builds and commits a write, and repeats both after a conflict.
@@ -75,7 +75,7 @@ class ApplyingWriter(Writer):
             kind, write_options, size, partial(patching.applied_manifest, obj, write_options.view)
         )
 
-        def make(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":
+        def merge_into(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":
             """Returns the stored object `found` merged with the manifest, or None if nothing changes."""
             nonlocal old
             old = found
@@ -91,7 +91,7 @@ class ApplyingWriter(Writer):
                     kind,
                     namespace,
                     name,
-                    make,
+                    merge_into,
                     subresource="",
                     dry_run=dry_run,
                     write_options=write_options,
@@ -100,10 +100,11 @@ class ApplyingWriter(Writer):
             except NotFound:
                 with suppress(AlreadyExists):
                     # `first_applied` returns a copy of `obj` with the last-applied annotation.
-                    first = await self._run_pure(
+                    annotated = await self._run_pure(
                         kind, write_options, size, partial(patching.first_applied, obj, manifest)
                     )
-                    return await self.create(first, dry_run=dry_run, write_options=write_options), "created"
+                    created = await self.create(annotated, dry_run=dry_run, write_options=write_options)
+                    return created, "created"
                 continue
             if new.metadata.HasField("deletionTimestamp"):
                 write_options.warn(
@@ -182,8 +183,8 @@ class ApplyingWriter(Writer):
             )
 
         async def create() -> CreateWrite:
-            first = partial(_merge_manifest, scope, None, config, force, write_options.view)
-            new, packed_managed_fields = await self._run_pure(kind, write_options, size, first)
+            merge_into_empty = partial(_merge_manifest, scope, None, config, force, write_options.view)
+            new, packed_managed_fields = await self._run_pure(kind, write_options, size, merge_into_empty)
             if new.metadata.uid:
                 raise Conflict(
                     f'Operation cannot be fulfilled on {kind.resource} "{name}": uid mismatch: the provided '
@@ -194,7 +195,7 @@ class ApplyingWriter(Writer):
             _check_name_and_namespace(kind, new, namespace, name)
             # As in Kubernetes, an apply creates a missing object regardless of its resourceVersion.
             new.metadata.ClearField("resourceVersion")
-            made = CreateWrite(
+            write = CreateWrite(
                 kind,
                 new,
                 dry_run=dry_run,
@@ -202,7 +203,7 @@ class ApplyingWriter(Writer):
                 packed_managed_fields=packed_managed_fields,
                 uid=self.new_uid(),
             )
-            return made if kind.is_built_in else await self._custom.writer.create(made)
+            return write if kind.is_built_in else await self._custom.writer.create(write)
 
         for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
@@ -230,7 +231,7 @@ def _merge_manifest(
         # `waking_replicas` returns that number, or 0 for any other workload.
         if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # The manifest asks for zero replicas explicitly, so traffic must not start the workload again.
-            # STAYS_DOWN is never stored: it tells `update_sleep_state` to remove the annotation.
+            # The value STAYS_DOWN is never stored: it makes a later step of the update remove the annotation.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, packed_managed_fields
     # Only an apply of a whole object can create one.

@@ -31,7 +31,7 @@ class Poller:
         self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLOUT if wanted else 0))
 
     def set_edge_triggered(self, fd: int, wanted: bool) -> None:
-        """Sets whether the descriptor is edge-triggered.
+        """Makes the descriptor edge-triggered if `wanted`, and otherwise level-triggered.
 
         Use it to keep watching a terminal whose other end is closed, but may be opened again. A
         level-triggered epoll would report the hangup at every `wait`, and so cause a busy loop.
