@@ -1,9 +1,9 @@
 """Detects the architecture of the node's installed programs, its Python version and its C library.
 
-Unlike Kubernetes, Orchestra can run an image that contains only an application, and uses the Python and the
-libraries that are installed on the node. Such an image has to match the node in these three properties, which
-a `NodeTarget` holds. The node agent publishes them as labels of its Node, and uses them to select an image
-from a multi-platform index.
+Unlike Kubernetes, Orchestra can run an image that contains only an application. The application then uses the
+Python and the libraries that are installed on the node. Such an image has to match the node in these three
+properties, which a `NodeTarget` holds. The node agent publishes them as labels of its Node, and uses them to
+select an image from a multi-platform index.
 """
 
 import os

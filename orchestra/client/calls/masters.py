@@ -14,7 +14,7 @@ from orchestra.base.errors import ApiError, Unavailable
 from orchestra.client.connection import Connection
 from orchestra.pb import api_v1_pb2 as api
 
-# Default timeouts. That of a membership change is long, because it takes two Raft commits.
+# The default timeouts for a membership change, which takes two Raft commits, and for a backup.
 CHANGE_SECONDS = 15.0
 SNAPSHOT_SECONDS = 600.0
 
@@ -39,9 +39,9 @@ class MastersCalls:
         )
 
     async def check_extensions(self, *, timeout: float | None = 30) -> api.CheckExtensionsResponse:
-        """Makes a master call each webhook with a dry run.
+        """Asks a master to send a dry-run request to each webhook.
 
-        Returns the problems of webhooks and APIServices, each with the commands that fix it.
+        Returns the problems of webhooks and APIServices, each with commands that a user can run to fix it.
         """
         request = api.CheckExtensionsRequest()
         return await self._connection.unary(

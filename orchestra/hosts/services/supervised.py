@@ -79,7 +79,7 @@ class SupervisedService(SystemService):
         self._wait_ready(exits, seconds)
 
     def _wait_ready(self, exits_before: int, seconds: float) -> None:
-        """Waits until the child is ready, and fails if it exits first. `exits_before` is the count so far.
+        """Waits until the child is ready, and fails if the state's `exits` first rises above `exits_before`.
 
         The base class's `_start_error` builds an error that includes the last lines of the service's log.
         """
@@ -97,7 +97,7 @@ class SupervisedService(SystemService):
 
     def stop(self) -> None:
         stop_process(self._state().supervisor, self._timeouts.stop + _STOP_MARGIN_SECONDS)
-        # A supervisor that was killed leaves its child behind.
+        # If the supervisor was killed, its child may still be running.
         stop_process(self._state().child, self._timeouts.stop)
         self.layout.socket.unlink(missing_ok=True)
         self.layout.state.unlink(missing_ok=True)

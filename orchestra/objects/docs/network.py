@@ -1,4 +1,4 @@
-"""Field documentation for the API types within Services and their endpoints, such as ServiceSpec.
+"""Field documentation for the nested API types of Services and their endpoints, such as ServiceSpec.
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a type's name and then a field
 name. The field name "" describes the type itself.

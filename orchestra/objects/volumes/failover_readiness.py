@@ -45,11 +45,11 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
         copies = read_copies(volume)
     except BadRequest as error:
         return error.message
-    # `copies.problem` is the error of the last update of the replica, or "".
+    # `copies.problem` says why the replica is not being updated, or is "".
     if copies.problem:
         return copies.problem
-    # A volume is "on hold" while no pod may start with it. A running task, such as a move to another node,
-    # holds it only temporarily. Any other hold is a reason not to wait.
+    # `why_held` returns why no pod may start with the volume, or "". That is a reason not to wait, except
+    # during a task, such as a move to another node, which blocks the volume only temporarily.
     return "" if copies.task else volumes.why_held(volume)
 
 

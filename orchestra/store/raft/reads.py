@@ -33,7 +33,7 @@ from orchestra.store.raft.quorum import reached_by_majority, vote_result
 from orchestra.store.raft.state import RaftState
 
 # A follower's request ids count up from a random start, so that a late response to a request from before a
-# restart matches no new request. The high 32 bits are random, and the low 31 bits are the counter.
+# restart matches no new request. The start is a random 32-bit number, shifted left by 31 bits.
 _FIRST_ID_CHOICES = 1 << 32
 _REQUEST_COUNTER_BITS = 31
 # A follower waits this many election timeouts for the leader's response.
@@ -88,6 +88,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
         confirmed_reads, reads.confirming = reads.confirming, []
         _answer(state, confirmed_reads, reads.confirming_index)
     if state.settings.lease_reads:
+        # A lease counts from the tick at which a confirmed round was sent.
         confirmed_rounds = [round_ for round_ in reads.round_start_ticks if round_ <= confirmed_round]
         for round_ in confirmed_rounds:
             until = reads.round_start_ticks.pop(round_) + state.settings.election_ticks - _LEASE_MARGIN_TICKS
@@ -146,7 +147,7 @@ def _has_lease(state: RaftState) -> bool:
 
 
 def broadcast_heartbeat(state: RaftState) -> None:
-    """Sends a heartbeat to all followers."""
+    """Sends a heartbeat to all followers, and restarts the count of ticks until the next one."""
     state.heartbeat_elapsed = 0
     reads = state.reads
     if state.settings.lease_reads:

@@ -23,8 +23,8 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
     - If a container's `env` sets the port's variable (PORT or PORT_<NAME>) to the hostPort, it listens there.
     - If two containers that run at the same time would listen on the same port, the second gets a spare one.
 
-    Both exist because Orchestra can also run a pod without its own network namespace. The node then assigns
-    the listening ports, so such manifests work there, and they must keep working here.
+    Both exist because Orchestra can also run a pod without its own network namespace, with a listening port
+    on the node for each containerPort. Manifests that work that way must also work with a namespace.
     """
     containers = (*pod.spec.containers, *pod.spec.initContainers)
     declared = {
@@ -41,7 +41,7 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
         for port in container.ports:
             protocol = port.protocol or "TCP"
             name = container.name
-            # `port_if_set_in_env` returns the hostPort in the first of these cases, and otherwise 0.
+            # `port_if_set_in_env` returns the hostPort if `env` sets the port's variable to it, or else 0.
             number = port_if_set_in_env(container, port, port.hostPort) or port.containerPort
             if name not in runs_alone and owners.setdefault((protocol, number), name) != name:
                 number = next(spare)

@@ -67,15 +67,15 @@ class _Reader:
         self._files = open_files(path)
         # The beginning of a record whose end has not been read yet.
         self._partial = b""
-        # The timestamp at the start of the newest file, saved when a following reader reaches the end. If it
-        # differs at the next read, the file was truncated and written again. It is None at other times.
+        # The timestamp at the start of the newest file, saved when a read with `follow` reaches the end.
+        # If it differs at the next read, the file was truncated and written again. It is None at other times.
         self._first_timestamp: bytes | None = None
         if not self._files:
             raise LogFailure("the log has been removed from the node")
         self._follows = query.follow
         # The end of the newest file's last complete record. Without `follow`, reading stops there. Otherwise
         # it would never end if the container prints faster than the client reads.
-        self._size = end_of_records(self._files[-1])
+        self._end_offset = end_of_records(self._files[-1])
         try:
             self._seek(query)
         except OSError as error:
@@ -90,7 +90,7 @@ class _Reader:
         offset = 0
         if query.tail_lines >= 0:
             # The file in which the first of these lines begins, and the offset within that file.
-            index, offset = start_of_tail(self._files, query.tail_lines, self._size)
+            index, offset = start_of_tail(self._files, query.tail_lines, self._end_offset)
         for _ in range(index):
             os.close(self._files.pop(0))
         os.lseek(self._files[0], offset, os.SEEK_SET)
@@ -143,7 +143,7 @@ class _Reader:
         """Returns how many bytes the next read may take."""
         if self._follows or len(self._files) > 1:
             return CHUNK_BYTES
-        return max(0, min(CHUNK_BYTES, self._size - os.lseek(self._files[0], 0, os.SEEK_CUR)))
+        return max(0, min(CHUNK_BYTES, self._end_offset - os.lseek(self._files[0], 0, os.SEEK_CUR)))
 
     def _open_newer(self) -> bool:
         """Opens the files that rotation has created since the current one. Returns whether there are any."""

@@ -52,11 +52,11 @@ from orchestra.store.objects.extension_client import (
     failure_message,
 )
 
-# The concurrent calls and streams to one server, at each master. Further calls wait, and further streams are
-# rejected.
+# The limits on a master's concurrent calls and streams in one pool. Further calls wait, and further streams
+# are rejected.
 CALLS_MAX: Final = 128
 STREAMS_MAX: Final = 512
-# The idle connections of one pool.
+# The most idle connections that one pool keeps.
 IDLE_CONNECTIONS_MAX: Final = 32
 # How many large responses (over 256 KiB) of one server are read concurrently.
 LARGE_READS_MAX: Final = 8
@@ -74,6 +74,7 @@ _FRESH_SECONDS: Final = 0.5
 # An endpoint that has failed is tried last for this long.
 _FAILED_SECONDS: Final = 5.0
 _ENDPOINTS_TRIED_MAX: Final = 8
+# The pause before a call retries after a `_TransientError`.
 _RETRY_SECONDS: Final = 0.05
 # While an agent is disconnected, a master tries for this long to connect to its pod directly.
 _DIRECT_SECONDS: Final = 0.5
@@ -278,7 +279,7 @@ class ConnectionPools:
                 continue
             wait_reasons.clear()
             try:
-                await connection.send_request(server.address, request)
+                await connection.send_request(host=server.address, request=request)
             except BaseException as error:
                 connection.close()
                 pool.mark_failed(connection.endpoint)
@@ -286,7 +287,8 @@ class ConnectionPools:
                     raise
                 # The server may have closed a reused connection while it was idle. Unavailable means that the
                 # tunnel has broken.
-                is_stale = connection.idle_since is not None and isinstance(error, OSError)
+                is_reused = connection.idle_since is not None
+                is_stale = is_reused and isinstance(error, OSError)
                 if not request.is_repeatable or not (is_stale or isinstance(error, Unavailable)):
                     raise _to_remote_error(error, connection.endpoint) from None
                 # Retry on a new connection.
@@ -353,6 +355,7 @@ class ConnectionPools:
                 direct = BackgroundConnection(dial(endpoint.address, endpoint.port), leader_changed=None)
                 return await self._secure(pool, endpoint, direct)
             try:
+                # The pipe buffers the bytes that are written to the tunnel.
                 tunnel = tunnel_to(self._pod_streams, tunnel_request, outbox=Pipe())
                 return await self._secure(pool, endpoint, BackgroundConnection(tunnel, self._leader_changed))
             except Unavailable as error:
@@ -407,7 +410,6 @@ class _Pool:
         self._loop = asyncio.get_running_loop()
         # When a call last began to resolve the server.
         self._resolved_at = 0.0
-        # The round-robin counter.
         self._round_robin = -1
         # The endpoints that failed recently, each with the time until which it is tried last.
         self._failed_until: dict[ServiceEndpoint, float] = {}

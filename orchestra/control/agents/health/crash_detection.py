@@ -31,7 +31,7 @@ log = get_logger("agents")
 
 # How long a spawner has to call after its agent's stream broke, in a small cluster: `grace_seconds` of
 # CrashDetector times VOUCH_SHARE, but between VOUCH_SECONDS and VOUCH_SECONDS_MAX. The maximum is needed
-# because the pods of a dead node still get traffic meanwhile.
+# because, if the machine has failed, traffic is still sent to its pods meanwhile.
 VOUCH_SECONDS: Final = 0.1
 VOUCH_SHARE: Final = 0.25
 VOUCH_SECONDS_MAX: Final = 5.0
@@ -80,7 +80,7 @@ class _AttendCall:
 class CrashDetector:
     """Waits for spawners and agents after streams have broken, and reports the outcome to Liveness.
 
-    `grace_seconds` is how long a lost node keeps its pods. There is at most one wait for each node.
+    `grace_seconds` is how long after a node's loss its pods are evicted. Each node has at most one wait.
     """
 
     def __init__(self, liveness: Liveness, grace_seconds: float = 0.0) -> None:
@@ -152,10 +152,10 @@ class CrashDetector:
     async def attend(
         self, request: agent.VouchRequest, seconds: int, monotonic_ns: Callable[[], int]
     ) -> None:
-        """Serves a spawner's Attend call, which vouches for its pods for as long as it is open.
+        """Serves a spawner's Attend call, which vouches for the node's pods for as long as it is open.
 
-        Returns when the next agent has connected, or after `seconds`. The call is cancelled if the spawner
-        dies, which also ends its pods.
+        Returns when the next agent has connected, or after `seconds`, the time allowed for that. The call is
+        cancelled if the spawner dies, which also ends the pods.
         """
         node = request.node
         instance = request.instance
@@ -231,7 +231,7 @@ class CrashDetector:
             self.cancel_wait(node)
 
     def _wait_expired(self, node: str) -> None:
-        """Extends an expired wait while other agents keep arriving, or else reports the node as lost."""
+        """Reports the node as lost, or extends the wait if other agents are still reconnecting."""
         wait = self._waits.pop(node)
         loop = asyncio.get_running_loop()
         if (until := min(self._returned_at + LULL_SECONDS, wait.expected_until)) > loop.time():

@@ -105,7 +105,10 @@ def plan_ownership(
 
 
 def add_controller(metadata: meta.ObjectMeta, owner: ApiObject) -> bool:
-    """Makes `owner` the object's controller, in place. Returns False if it has one or is being deleted."""
+    """Makes `owner` the object's controller, in place.
+
+    Returns False if the object has a controller already, or is being deleted.
+    """
     if controller_of(metadata) is not None or metadata.HasField("deletionTimestamp"):
         return False
     metadata.ownerReferences.append(controller_reference(owner))

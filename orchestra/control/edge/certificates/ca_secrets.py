@@ -54,7 +54,7 @@ def _damaged_error(name: str, error: BadRequest) -> BadRequest:
 
 
 async def home_authority(objects: ObjectStore) -> HomeAuthority:
-    """Returns the cluster's CA, which the first call creates. Raises: ApiError."""
+    """Returns the home authority, which the first call creates. Raises: ApiError."""
 
     def make() -> dict[str, bytes]:
         key = new_key()

@@ -15,9 +15,9 @@ A `BulkFilter` applies a Filter to many stored objects, and decodes almost none 
 
 A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision to read
 at, and the time of the first page (`began`). The revision NEWEST (-1) means the store's current revision. A
-token is "aged" once TOKEN_SECONDS (five minutes) have passed since `began`, unless `began` is 0.
+token is "aged" once TOKEN_SECONDS (five minutes) have passed since `began`. With `began` 0, it never ages.
 
-A `GuardedStore` wraps the key-value store, and adds a deadline to each call.
+A `GuardedStore` wraps the key-value store (its attribute `unguarded`), and adds a deadline to each call.
 """
 
 import asyncio
@@ -113,10 +113,7 @@ class LazilyEncoded(Sequence[bytes]):
 
 
 def max_encoded_length(items: Sequence[bytes]) -> int:
-    """Returns the length of the longest item.
-
-    For a lazy sequence it uses the stored lengths, which are close.
-    """
+    """Returns the length of the longest item. For `LazilyEncoded`, the stored length is the estimate."""
     if isinstance(items, LazilyEncoded):
         return max((len(kv.value) for kv in items._kvs), default=0)
     return max(map(len, items), default=0)
@@ -224,15 +221,13 @@ class ObjectLister:
         return await self._read(object_filter, position, limit)
 
     async def _read(self, object_filter: Filter, position: ListPosition, limit: int) -> RawPage:
-        """Reads a page in chunks.
-
-        A list without a limit is read in a single chunk.
-        """
+        """Reads a page in chunks. A list without a limit is read in a single chunk."""
         if (page := await self._read_node(object_filter, position, limit)) is not None:
             return page
         taken: list[KeyValue] = []
         start = position.start
         end = object_filter.keys()[1]
+        # A `Range` with the revision 0 reads at the newest revision.
         revision = max(position.revision, 0)
         bulk_filter = BulkFilter(object_filter, self._decoder)
         size = CHUNK_KEYS
@@ -243,7 +238,7 @@ class ObjectLister:
             if object_filter.everything:
                 taken.extend(result.kvs)
             elif object_filter.refine is None:
-                taken += await bulk_filter.all_selected(result.kvs, max(0, limit - len(taken)))
+                taken += await bulk_filter.all_selected(result.kvs, limit=max(0, limit - len(taken)))
             else:
                 taken += await object_filter.refine(await bulk_filter.all_selected(result.kvs))
             if limit and len(taken) >= limit:

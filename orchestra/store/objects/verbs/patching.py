@@ -6,7 +6,7 @@ an apply: the three-way merge of client-side `kubectl apply`, which Orchestra's 
 A `Resource` is a kind in one API version, such as autoscaling/v1 of HorizontalPodAutoscaler. Its methods
 `from_stored` and `to_stored` convert objects from and to the version in the store, and its attribute `stored`
 is the Kind in the store. `write_options.view` is the Resource that the request addresses, or None if that is
-simply the stored version. Variables named `form` hold the same value.
+simply the stored version. A variable named `form` is that Resource too.
 
 `write_options.strict` asks for exactly Kubernetes' behaviour and error messages. All REST writes are strict.
 So are gRPC writes of custom resources, while those of built-in kinds are more tolerant by default. It is
@@ -169,18 +169,18 @@ def _apply_patch(
     parse_problems: Sequence[str],
 ) -> Any:
     """Applies a patch to `old`, whose apiVersion and kind are `type_`."""
-    shown = {"apiVersion": type_[0], "kind": type_[1], **_json_to_patch(old, patch_type, write_options)}
+    document = {"apiVersion": type_[0], "kind": type_[1], **_json_to_patch(old, patch_type, write_options)}
     if patch_type == "json":
         # An operation such as adding /spec/replicas needs its parent to exist, even if that is empty.
         for part in ("spec", "status"):
             if part in old.DESCRIPTOR.fields_by_name:
-                shown.setdefault(part, {})
-        body = json_patch(shown, patch)
+                document.setdefault(part, {})
+        body = json_patch(document, patch)
     elif patch_type == "merge":
         # `prunes_lists` also drops the null fields of objects inside lists, as kube-apiserver does.
-        body = merge_patch(shown, patch, prunes_lists=True)
+        body = merge_patch(document, patch, prunes_lists=True)
     elif patch_type == "strategic":
-        body = strategic_merge(type(old), shown, patch)
+        body = strategic_merge(type(old), document, patch)
     else:
         raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
     if isinstance(body, dict):
@@ -251,17 +251,14 @@ def _check_type(
 
 
 def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions) -> dict[str, Any]:
-    """Returns the JSON to apply a patch to.
-
-    It has managedFields only for a JSON patch, which can read them.
-    """
+    """Returns the JSON to apply a patch to. Only a JSON patch, which can read managedFields, gets those."""
     if patch_type == "json":
         # The store keeps managedFields compressed, so they are expanded first. Unlike `to_json`,
         # `served_json` writes empty fields just where kube-apiserver does, such as `resources: {}`.
         return (served_json if write_options.strict else to_json)(with_expanded_fields(old))
-    shown = to_json(old, fill_required=False)
-    shown.get("metadata", {}).pop("managedFields", None)
-    return shown
+    document = to_json(old, fill_required=False)
+    document.get("metadata", {}).pop("managedFields", None)
+    return document
 
 
 def _report_problems(
@@ -274,7 +271,7 @@ def _report_problems(
     """Refuses a patched object that does not decode, and applies fieldValidation to other problems."""
     refuses_unknown = write_options.unknown_fields == "Strict"
     unknown = [each for each in problems if each.reason == UNKNOWN]
-    # A non-strict write reports unknown fields like other violations, with a suggestion of the intended name.
+    # Unless the write is `strict`, a refused unknown field is an ordinary violation, like a malformed field.
     if wrong := [
         each for each in problems if each.reason != UNKNOWN or (refuses_unknown and not write_options.strict)
     ]:
@@ -306,7 +303,7 @@ def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, 
         obj = copy_of(obj)
         fold_string_data(obj)
     manifest = to_manifest(obj, fill_required=False)
-    # The status is kept only for a custom kind without the status subresource.
+    # The status is kept only for a custom kind without the status subresource (`has_status`).
     if form is None or form.stored.is_built_in or form.has_status:
         manifest.pop("status", None)
     metadata = manifest.setdefault("metadata", {})
@@ -336,10 +333,7 @@ def _last_applied(obj: ApiObject, manifest: dict[str, Any]) -> str:
 
 
 def _without_items(value: Any) -> Any:
-    """Empties all lists.
-
-    An apply replaces a custom object's lists as a whole, so their items do not matter.
-    """
+    """Empties all lists. An apply replaces a custom object's lists whole, so their items do not matter."""
     if isinstance(value, dict):
         return {key: _without_items(inner) for key, inner in value.items()}
     return [] if isinstance(value, list) else value
@@ -400,7 +394,7 @@ def three_way_merged(
     body = strategic_merge(kind.message, present, patch) if kind.is_built_in else merge_patch(present, patch)
     new: ObjectT = _decode_manifest(kind, current.metadata.name, body)
     if form is not None:
-        # A custom object has to get back the apiVersion and kind that `_decode_manifest` has left out.
+        # For a custom object, this restores the apiVersion and kind that `_decode_manifest` has left out.
         form.adopt(new)
     _forget_copied_requests(new, current, manifest)
     return new
@@ -416,6 +410,6 @@ def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mappin
     old = template_of(current)
     if template is None or old is None:
         return
-    written = template_of(decode(type(new), _without_type(manifest), strict=False).message)
-    if written is not None:
-        forget_copied_requests(template, old, written)
+    manifest_template = template_of(decode(type(new), _without_type(manifest), strict=False).message)
+    if manifest_template is not None:
+        forget_copied_requests(template, old, manifest_template)

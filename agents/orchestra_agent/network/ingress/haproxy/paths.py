@@ -105,6 +105,7 @@ def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[s
     if how == "template" and is_pattern:
         return _template_rules(path, match.value)
     if how == "template":
+        # Without a pattern there are no groups, so references to them become empty.
         path = re.sub(r"\$[1-9]", "", path)
     path = path if path.startswith("/") else "/" + path
     if how != "prefix":
@@ -129,12 +130,12 @@ def _template_rules(template: str, pattern: str) -> list[str]:
     from `/a/x%2Cy`. If it does not match, it is applied to the decoded path, and the result is encoded again.
     """
     # This is the pattern anchored at both ends, with a limit on backtracking.
-    whole = anchored_pattern(pattern)
-    filled = _regsub(whole, re.sub(r"\$([1-9])", r"\\\1", template))
-    encoded_again = f"var(txn.path),url_dec,{filled},url_enc,regsub(%2F,/,g)"
+    anchored = anchored_pattern(pattern)
+    substitution = _regsub(anchored, re.sub(r"\$([1-9])", r"\\\1", template))
+    encoded_again = f"var(txn.path),url_dec,{substitution},url_enc,regsub(%2F,/,g)"
     return [
-        f"acl as_sent {escape_word(_MERGED_PATH)} -m reg -- {escape_word(whole)}",
-        f"http-request set-var(txn.new) {escape_word(f'{_MERGED_PATH},{filled}')} if as_sent",
+        f"acl as_sent {escape_word(_MERGED_PATH)} -m reg -- {escape_word(anchored)}",
+        f"http-request set-var(txn.new) {escape_word(f'{_MERGED_PATH},{substitution}')} if as_sent",
         f"http-request set-var(txn.new) {escape_word(encoded_again)} unless as_sent",
         "http-request set-path %[var(txn.new),regsub(^/*,/)]",
         f"http-request deny deny_status 400 if {{ path -m reg {_DOT_SEGMENT} }}",

@@ -54,8 +54,8 @@ class StatefulSetObserved:
     pods: Sequence[core.Pod]
     # The set's revisions, oldest first. The last one has the template that is in the set's spec.
     history: Sequence[apps.ControllerRevision]
-    # How many of the missing pods must not be created yet. Unlike Kubernetes, Orchestra delays the
-    # replacement of a pod that has ended soon after its creation (a back-off).
+    # How many of the missing pods, those with the lowest ordinals, must not be created yet. Unlike
+    # Kubernetes, Orchestra delays the replacement of a pod that ended soon after its creation (a back-off).
     held: int = 0
 
     @property
@@ -94,7 +94,6 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
     min_ready_seconds = observed.owner.spec.minReadySeconds
     # `split_ordinal` splits a pod's name into the set's name and the ordinal.
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
-    # Decides which pods the set adopts, releases and owns.
     ownership = plan_ownership(owner, members)
     ordinals = _Ordinals(
         observed, {split_ordinal(pod.metadata.name)[1]: pod for pod in ownership.owned}, now_ns
@@ -115,8 +114,8 @@ def plan(observed: StatefulSetObserved, now_ns: int) -> StatefulSetPlan:
         delete=tuple(ordinals.pods[ordinal] for ordinal in delete),
         # The pods in `delete` get a grace period. Those in `remove` are deleted without one.
         remove=tuple(finished[:PODS_PER_RECONCILE_MAX]),
-        # A master (control plane server) with a fast clock may have written a Ready time that is in the
-        # future, which would delay the pod's availability. That time is reset to the present.
+        # A master (control plane server) with a fast clock may have given a pod's Ready condition a time in
+        # the future, which would delay the pod's availability. That time is reset to the present.
         reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
     )
     return StatefulSetPlan(actions, next_available_at(active, min_ready_seconds, now_ns), waiting)
@@ -241,10 +240,10 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
 def status(
     observed: StatefulSetObserved, pods: Sequence[core.Pod], failure: ReplicaFailure | None, now_ns: int
 ) -> apps.StatefulSetStatus:
-    """Returns the set's new status at the wall time `now_ns`. `pods` are the set's pods after the actions.
+    """Returns the set's new status at the wall time `now_ns`.
 
-    `failure` is why pods cannot be created or deleted, if so. Unlike Kubernetes, Orchestra reports that in a
-    ReplicaFailure condition for StatefulSets too.
+    `pods` are the set's pods once the plan has been carried out. `failure` is why pods cannot be created or
+    deleted, or None. Unlike Kubernetes, Orchestra gives StatefulSets a ReplicaFailure condition for that.
     """
     owner = observed.owner
     current = observed.current.metadata.name
@@ -265,5 +264,5 @@ def status(
         currentRevision=current,
         updateRevision=update,
     )
-    copy_conditions(new, owner.status, failure, now_ns)
+    copy_conditions(new=new, old=owner.status, failure=failure, now_ns=now_ns)
     return new

@@ -7,7 +7,6 @@ volume. They use these terms:
 - The *record* (`Copies`) is an annotation of the PersistentVolume. It lists the snapshots, the replica, the
   pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
 - The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
-- To *install* a copy is to make it the volume's data on its node.
 - A *job* (no Kubernetes Job) is a sequence of commands for the node agents, Orchestra's kubelets. Failures
   and the back-off are tracked by the job's name, such as "replica" or "task/ID".
 - The *leading master* is the control plane server that runs the controllers. A node is *lost* while its agent
@@ -104,8 +103,8 @@ class Write:
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
-        # Increments a counter in the volume's annotations. After the cluster's objects are restored from a
-        # backup, it shows whether a node has saved a newer version of this PersistentVolume on its disk.
+        # Increments the version counter in the volume's annotations. Nodes save the PersistentVolume on disk,
+        # so after the cluster is restored from a backup, the counter shows whether a node has a newer one.
         advance(volume, new_data=self.new_data)
 
 
@@ -143,8 +142,8 @@ class ColocationGroup:
     """The pods and volumes that must share a node with a volume, because one pod may mount several claims."""
 
     pods: Sequence[core.Pod]
-    # The group's other volumes that Orchestra has provisioned. During a move no pod may be left to link them,
-    # so this also includes the volumes whose records have the id of the same move task.
+    # The group's other volumes that Orchestra has provisioned. This includes the volumes whose records have
+    # the id of the same move task, because the pods that share them may have been deleted for the move.
     others: Sequence["VolumeObserved"] = ()
     # The volumes of these pods that a user has created. They cannot be moved.
     user_volumes: Sequence[storage.PersistentVolume] = ()
@@ -175,7 +174,7 @@ class VolumeObserved:
     replicated_ns: int | None = None
     # Whether so many other volumes are being replicated that this one has to wait.
     is_replication_limit_reached: bool = False
-    # When that last replication began.
+    # When the replication that finished at `replicated_ns` began.
     replication_begun_ns: int | None = None
     # When a pod that uses the volume last ended, or the volume's data was last replaced. The replica may lack
     # data unless a replication has begun since. None if this leading master has seen neither happen.
@@ -212,7 +211,7 @@ class VolumeObserved:
         return (seconds_of(self.parameters.get(name, "")) or int(REPLICATED_PARAMETERS[name])) * NS_PER_SECOND
 
     def dead_at_ns(self, lost_since_ns: int) -> int:
-        """Returns when a node that was lost at this time counts as dead, which allows a failover."""
+        """Returns when a lost node counts as *dead*: it has been lost for long enough to allow a failover."""
         # `safe_after_ns` adds margins to the fencing timeout, for clock drift and for killing the pods.
         return lost_since_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(self.lease_ns))
 
@@ -256,7 +255,7 @@ class VolumeObserved:
     def copy_commands(self, sender: str, source: str, receiver: str, target: str) -> Commands:
         """Builds the commands that copy the folder `source` on `sender` to the folder `target` on `receiver`.
 
-        If `target` is "", the receiver only stores the files temporarily, so that the next copy sends less.
+        If `target` is "", the receiver keeps the files only as a basis for the next copy, which sends less.
         """
         if sender == receiver:
             return self.command(sender, CopyCommand.COPY, source=source, target=target)

@@ -54,9 +54,9 @@ from orchestra.pb.copies_v1_pb2 import CopyResult
 # The key in `observed.failures` under which failed replications are counted.
 JOB: Final = "replica"
 _ZONE: Final = "topology.kubernetes.io/zone"
-# Each pod that ends triggers a final copy. While other pods still use the volume, it waits until this long
-# after the previous copy.
-_LAST_COPY_INTERVAL_NS: Final = 3 * NS_PER_SECOND
+# Each pod that ends triggers a final copy. While other pods still use the volume, that copy starts no sooner
+# than this long after the previous one, unless the regular interval is shorter.
+_FINAL_COPY_INTERVAL_NS: Final = 3 * NS_PER_SECOND
 
 
 def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
@@ -65,12 +65,12 @@ def _pods_on_node(observed: VolumeObserved) -> list[core.Pod]:
 
 def _is_stopping(observed: VolumeObserved) -> bool:
     """Whether the volume's pods, or the node that they run on, are being stopped gracefully."""
-    users = _pods_on_node(observed)
+    pods = _pods_on_node(observed)
     # `is_absent_after_planned_stop`: all masters were shut down gracefully, and the node has not connected
     # since they started again. It was then probably shut down with them, and has not crashed.
     if observed.is_leaving(observed.node) or observed.is_absent_after_planned_stop:
-        return bool(users)
-    return observed.is_connected(observed.node) and any(map(is_deleting, users))
+        return bool(pods)
+    return observed.is_connected(observed.node) and any(map(is_deleting, pods))
 
 
 def replica_state(observed: VolumeObserved) -> str:
@@ -105,7 +105,7 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     """Chooses the replica's node, and copies the volume when that is due."""
     copies = observed.copies()
     annotations = observed.volume.metadata.annotations
-    # The annotation HOLD is set while a move or a restore blocks the volume.
+    # The annotation HOLD keeps new pods from using the volume, for example during a move.
     is_ready = PROVIDED in annotations and HOLD not in annotations and observed.is_connected(observed.node)
     if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
@@ -126,7 +126,7 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     if observed.replicated_ns is not None and copies.replica and copies.replica.node == node:
         pause_ns = observed.parameter_ns(record.COPY_SECONDS)
         if replica_state(observed) == OWED and not _is_stopping(observed):
-            pause_ns = min(pause_ns, _LAST_COPY_INTERVAL_NS) if _pods_on_node(observed) else 0
+            pause_ns = min(pause_ns, _FINAL_COPY_INTERVAL_NS) if _pods_on_node(observed) else 0
         if observed.now_ns < observed.replicated_ns + pause_ns:
             return Wait(observed.replicated_ns + pause_ns)
     if observed.is_replication_limit_reached:
@@ -162,7 +162,7 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         return _switch_node(copies, chosen)
     lost_ns = observed.lost_since_ns(node) if node else None
     if lost_ns is not None:
-        # Normally, wait for the lost node until it counts as dead, by default two minutes after the loss.
+        # Normally, wait for the replica's node as long as a failover would wait, by default two minutes.
         until_ns = observed.dead_at_ns(lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
             # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
@@ -188,7 +188,7 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
 
 
 def _best_node(observed: VolumeObserved, first: VolumeObserved, full: set[str]) -> str:
-    """Returns the best node for the group's replicas, or "" if no node is suitable.
+    """Returns the best node for the group's replicas, or "". `first` is the volume that chooses for all.
 
     In this order, it prefers a node with disk space for the replicas, a node on which the pods fit, the node
     of the current replica, and a node in another zone. A hash spreads volumes over equally good nodes.
