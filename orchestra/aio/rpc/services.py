@@ -66,13 +66,13 @@ class _Stub:
         if method is None:
             raise AttributeError(f"{self._service.full_name} has no method {name}")
         channel = self._channel
-        make = {
+        make_callable = {
             (False, False): channel.unary_unary,
             (False, True): channel.unary_stream,
             (True, False): channel.stream_unary,
             (True, True): channel.stream_stream,
         }[method.client_streaming, method.server_streaming]
-        call = make(
+        call = make_callable(
             path_of(method),
             GetMessageClass(method.input_type).SerializeToString,
             GetMessageClass(method.output_type).FromString,
@@ -93,9 +93,9 @@ def _with_metadata(
     return call(*request, metadata=(*(metadata or ()), *extra_metadata()), **options)
 
 
-def channel_of(caller: Any) -> Channel:
+def channel_of(client_stub: Any) -> Channel:
     """Returns the channel of a stub that `stub()` has created."""
-    channel: Channel = caller._channel
+    channel: Channel = client_stub._channel
     return channel
 
 

@@ -91,7 +91,7 @@ def with_addresses(settings: MasterSettings, virtual_ip: list[str], cluster_addr
     own_port = settings.listen.rpartition(":")[2]
     if settings.listen.startswith("unix:") or not int(own_port):
         raise UsageError("--virtual-ip and --cluster-address need a fixed TCP port in --listen")
-    # This master's listening address, its address for other machines, and those of the founding masters.
+    # This master's listening address, its address for other machines, and those of the first Raft members.
     master_addresses = (settings.listen, settings.advertise, *settings.initial_cluster.values())
     for ip in virtual_ips:
         if ip in (host_of(each).strip("[]") for each in master_addresses):

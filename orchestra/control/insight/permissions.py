@@ -38,8 +38,8 @@ class CallerPermissions:
         if (answer := self._answers.get(attributes)) is None:
             answer = self._answers[attributes] = await self._caller.may(attributes)
             if answer and self._is_stream:
-                # Unlike `may`, this reports the access to the audit log, and makes the master end the stream
-                # if the caller later loses the permission.
+                # `may` only answers the question. `require` also reports the access to the audit log, and
+                # makes the master end the stream if the caller later loses the permission.
                 await self._caller.require(attributes)
         return answer
 

@@ -94,7 +94,7 @@ def application_of_pod(pod: core.Pod, find: FindObject) -> ObjectName:
         # This reads the annotation with the static pod's hash, which only a mirror pod has.
         is_mirror_pod = bool(mirrored_hash(pod))
         return name._replace(kind=STATIC_PODS, name=stem) if is_mirror_pod else name
-    # A Deployment's ReplicaSet is named after it, followed by the value of the label pod-template-hash.
+    # A Deployment names its ReplicaSets DEPLOYMENT-HASH, where HASH is the label pod-template-hash.
     suffix = f"-{pod.metadata.labels.get(HASH_LABEL)}"
     is_of_deployment = owner.workload is kinds.REPLICA_SET and owner.name.endswith(suffix)
     if is_of_deployment and find(kinds.REPLICA_SET, owner.namespace, owner.name) is None:

@@ -1,8 +1,8 @@
 """Waits until the nodes of a local cluster are Ready, and until they answer on a Service's NodePorts.
 
 A local cluster runs all its masters and nodes as processes on this machine. `orchestra up`, the tests and the
-benchmarks call these functions. Each of the cluster's `agents` is a node daemon, like the kubelet, and has
-the name of its node.
+benchmarks call these functions. `cluster.agents` maps the name of each node to the process of its agent,
+which is Orchestra's kubelet.
 """
 
 import asyncio
@@ -15,10 +15,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.client.waiting.readiness import ROLLOUT_SECONDS, Show
 from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects.kinds import (
-    ENDPOINT_SLICE,
-    NODE,
-)
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE
 from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 class BucketAddress:
     """A folder in an S3-like store, and how to connect to it."""
 
+    # The store's URL, such as https://s3.eu-west-1.amazonaws.com.
     endpoint: str
     bucket: str
     # The folder within the bucket. It is empty or ends in a slash.

@@ -1,7 +1,7 @@
 """Field documentation for admission webhooks, ValidatingAdmissionPolicies and their bindings.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type (a
-protobuf message) and then a field name. The field name "" describes the type itself.
+`orchestra explain` and the OpenAPI documents show these texts. `ADMISSION_DOCS[TYPE][FIELD]` describes a
+field of an API type (a protobuf message), and `ADMISSION_DOCS[TYPE][""]` describes the type itself.
 """
 
 _RULE = {

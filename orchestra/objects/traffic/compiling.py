@@ -23,8 +23,8 @@ from orchestra.objects import intstr
 from orchestra.objects.selectors import EVERYTHING, Selector, selector_from
 from orchestra.objects.traffic.peers import (
     DNS_LABELS,
-    DNS_NAMES,
     DNS_PORT,
+    DNS_PORT_NAMES,
     PROXY_LABELS,
     SYSTEM,
     PortName,
@@ -208,8 +208,8 @@ def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.Por
 def _dns_ports(rule: wire.Rule) -> frozenset[PortName]:
     """Returns the named ports of the DNS server (53/UDP and 53/TCP) that a rule allows by their number."""
     allowed = {each.protocol for each in rule.ports if each.first <= DNS_PORT <= each.last}
-    # DNS_NAMES maps each protocol to the name of its port in CoreDNS: "dns" or "dns-tcp".
-    return frozenset(each for each in DNS_NAMES.items() if rule.any_port or each[0] in allowed)
+    # DNS_PORT_NAMES maps each protocol to the name of its port in CoreDNS: "dns" or "dns-tcp".
+    return frozenset(each for each in DNS_PORT_NAMES.items() if rule.any_port or each[0] in allowed)
 
 
 def _span(block: str) -> Span:

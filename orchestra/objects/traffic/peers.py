@@ -25,7 +25,7 @@ PROXY_LABELS: Final = {"app.kubernetes.io/name": "orchestra-proxy"}
 DNS_LABELS: Final = {"k8s-app": "kube-dns"}
 DNS_PORT: Final = 53
 # The names that CoreDNS's pods give their ports.
-DNS_NAMES: Final = {"UDP": "dns", "TCP": "dns-tcp"}
+DNS_PORT_NAMES: Final = {"UDP": "dns", "TCP": "dns-tcp"}
 
 # The protocol and the name of a port.
 PortName = tuple[str, str]
@@ -68,7 +68,7 @@ class TrafficEndpoint:
 # The proxy and the DNS server of no particular node.
 PROXY_ENDPOINT: Final = TrafficEndpoint(Role.PROXY, namespace=SYSTEM, labels=PROXY_LABELS)
 DNS_ENDPOINT: Final = TrafficEndpoint(
-    Role.DNS, namespace=SYSTEM, labels=DNS_LABELS, ports=dict.fromkeys(DNS_NAMES.items(), DNS_PORT)
+    Role.DNS, namespace=SYSTEM, labels=DNS_LABELS, ports=dict.fromkeys(DNS_PORT_NAMES.items(), DNS_PORT)
 )
 
 

@@ -5,8 +5,9 @@ plays no part in enforcement. It shares no logic with the module `compiling`, wh
 form that nodes enforce, so tests can compare the two implementations. Start with `PolicyEvaluator`.
 
 An endpoint is either end of a connection. Its `Role` says whether it is a pod, a node, an address outside the
-cluster, or a node's ingress proxy or DNS server. Orchestra has these two built into every node. Selectors
-match them as if they were pods in kube-system, where policies written for Kubernetes expect them.
+cluster, or a node's ingress proxy or DNS server. In Orchestra, the proxy and the DNS server are built into
+every node. Selectors match them as if they were pods in kube-system, where policies written for Kubernetes
+expect them.
 
 Source: Kubernetes, "Network Policies".
 """
@@ -22,8 +23,8 @@ from orchestra.objects import intstr
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.traffic.api_access import USUAL_API_PORTS, ApiServer
 from orchestra.objects.traffic.peers import (
-    DNS_NAMES,
     DNS_PORT,
+    DNS_PORT_NAMES,
     Role,
     TrafficEndpoint,
     address_owner,
@@ -70,7 +71,7 @@ class PeerFit(StrEnum):
     NONE = "None"
 
 
-_FITS: Final = tuple(PeerFit)
+_FITS_BEST_FIRST: Final = tuple(PeerFit)
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,25 +158,26 @@ class PolicyEvaluator:
         endpoints = [pod_endpoint(pod) for pod in pods if is_selectable(pod) and pod.spec.nodeName]
         for node in nodes:
             name = node.metadata.name
-            known = node.status.addresses
-            own = [
-                canonical_address(each.address) for each in known if each.type in ("InternalIP", "ExternalIP")
+            node_ips = [
+                canonical_address(each.address)
+                for each in node.status.addresses
+                if each.type in ("InternalIP", "ExternalIP")
             ]
             endpoints += (
                 *proxy_and_dns_endpoints(node),
-                *(TrafficEndpoint(Role.NODE, name=name, node=name, addresses=(address,)) for address in own),
+                *(TrafficEndpoint(Role.NODE, name=name, node=name, addresses=(ip,)) for ip in node_ips),
             )
         # The endpoints that list each IP address. There may be several, if an old pod's address was reused.
-        self._claimants: dict[str, list[TrafficEndpoint]] = {}
+        self._by_address: dict[str, list[TrafficEndpoint]] = {}
         for endpoint in endpoints:
             for address in endpoint.addresses:
-                self._claimants.setdefault(address, []).append(endpoint)
+                self._by_address.setdefault(address, []).append(endpoint)
 
     def endpoint_at(self, address: str) -> TrafficEndpoint:
         """Returns the pod or node that owns an IP address. An unknown address is outside the cluster."""
         address = canonical_address(address)
         # Of several pods that list the address, `address_owner` picks the one that has started last.
-        return address_owner(self._claimants.get(address, ())) or TrafficEndpoint(
+        return address_owner(self._by_address.get(address, ())) or TrafficEndpoint(
             Role.OUTSIDE, addresses=(address,)
         )
 
@@ -190,8 +192,8 @@ class PolicyEvaluator:
         """Returns the verdict on a connection. Replies are always allowed if the connection is."""
         source = connection.source
         destination = connection.destination
-        # DNS_NAMES maps "UDP" and "TCP" to port names, so this tests for these two protocols.
-        is_dns = connection.port == DNS_PORT and connection.protocol in DNS_NAMES
+        # The keys of DNS_PORT_NAMES are "UDP" and "TCP".
+        is_dns = connection.port == DNS_PORT and connection.protocol in DNS_PORT_NAMES
         # Selectors match the DNS server only as the destination of DNS queries, and the proxy only as a
         # source. Any other traffic from or to them is evaluated as traffic from or to their node.
         if source.role is Role.DNS:
@@ -256,7 +258,9 @@ class PolicyEvaluator:
             fits = [
                 (self._fit(peer, policy.metadata.namespace, other, address), peer) for peer in peers_of(rule)
             ]
-            fit, peer = min(fits, key=lambda each: _FITS.index(each[0]), default=(PeerFit.MATCH, None))
+            fit, peer = min(
+                fits, key=lambda each: _FITS_BEST_FIRST.index(each[0]), default=(PeerFit.MATCH, None)
+            )
             has_port = not rule.ports or any(
                 _matches_port(port, equivalent) for port in rule.ports for equivalent in equivalents
             )
@@ -319,4 +323,4 @@ def _matches_port(port: networking.NetworkPolicyPort, connection: PolicyConnecti
 def _distance(rule_match: RuleMatch) -> tuple[int, int]:
     """Sorts rules: first those that allow, then those that miss the peer or the port, then both."""
     misses = [rule_match.fit is PeerFit.MATCH, rule_match.has_port].count(False)
-    return misses, _FITS.index(rule_match.fit)
+    return misses, _FITS_BEST_FIRST.index(rule_match.fit)

@@ -166,7 +166,7 @@ class Heartbeat:
     # The leader's commit index, limited to the last entry that this follower has acknowledged.
     commit: int
     # A counter that the leader increments to confirm its leadership for linearizable reads. Once a majority
-    # has echoed a value, the sender is known to have been the leader when it first sent it (thesis §6.4).
+    # has echoed a value, the leader may serve the reads that arrived before it sent that value (thesis §6.4).
     round: int = 0
 
 
@@ -181,9 +181,9 @@ class HeartbeatResponse:
     # The index of the follower's last entry that matches the leader's log, if that entry is not on disk yet;
     # otherwise 0. It does not count towards a commit, but lets the leader keep sending despite a slow disk.
     received: int = 0
-    # Whether the follower's disk is full, or hangs.
+    # Whether the follower's disk is full or hangs. The leader then counts the follower as unhealthy.
     stalled: bool = False
-    # Each member is part of an API server. This is true while the follower's server is still loading its
+    # Each member runs inside an API server. This is true while the follower's server is still loading its
     # caches of objects, which makes it a poor target for a leadership transfer.
     cold: bool = False
 
@@ -297,11 +297,11 @@ class Ready:
 
     # Messages that may be sent before the write to disk (thesis §10.2.1).
     send_now: Sequence[Message] = ()
-    # Persist these two with one sync. `hard_state` is None if it need not be written. The entries replace
+    # Write these two to disk together. `hard_state` is None if it need not be written. The entries replace
     # the stored log from the index of the first one on.
     hard_state: HardState | None = None
     entries: Sequence[Entry] = ()
-    # Whether the write needs a sync. False if at most the commit index has changed.
+    # Whether that write needs an fsync. False if at most the commit index has changed.
     must_sync: bool = False
     # Chunks of a snapshot from the leader, to be written in order. One with `sequence` 0 begins a new
     # snapshot.

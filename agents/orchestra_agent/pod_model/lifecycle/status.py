@@ -93,7 +93,7 @@ def status_of(
     status.hostIP = facts.address
     status.hostIPs.add(ip=facts.address)
     if state.stage is not Stage.OPENING:
-        # `addresses` is empty for a pod that shares the node's network.
+        # `addresses` is empty if the pod has hostNetwork, or if the node has no pod network.
         for address in state.addresses or (facts.address,):
             status.podIPs.add(ip=address)
         status.podIP = status.podIPs[0].ip
@@ -140,7 +140,7 @@ def _container_status(
     uid: str,
 ) -> core.ContainerStatus:
     name = container.plan.name
-    # A regular init container is one that is not a sidecar.
+    # A regular init container (one that is not a sidecar) is reported as ready once it has succeeded.
     ready = (
         container.succeeded
         if container.plan.is_regular_init
@@ -337,8 +337,8 @@ def _add_conditions(
     # PENDING and IN_PROGRESS are the condition types PodResizePending and PodResizeInProgress.
     if status.phase not in FINISHED and state.resize_condition is not None:
         resize_type, reason, message = state.resize_condition
-        # `resize_condition` says why the node has no room for a resize. After an upgrade from Orchestra
-        # 0.5.0, the pod's saved state may hold an IN_PROGRESS condition there instead, which is ignored.
+        # A PENDING `resize_condition` says why the node has no room for a resize. A pod state saved by
+        # Orchestra 0.5.0 may hold an IN_PROGRESS condition there instead, which is ignored.
         if resize_type == PENDING:
             add_condition(PENDING, True, reason)
             status.conditions[-1].message = message

@@ -1,8 +1,9 @@
 """Restarts the containers that depend on the node's old IP address, when the node gets a new one.
 
-A container depends on the address if it listens on it, which is possible when its pod shares the node's
-network, or if it has the address in a downward API variable. Only containers with restart policy Always are
-restarted. The node agent (Orchestra's kubelet) calls `address_changed` from `agent.py`.
+A container depends on the address if it has it in a downward API variable, or listens on it. It can listen on
+it only if its pod shares the node's network: with hostNetwork, or on a node that has no pod network. Only
+containers with restart policy Always are restarted. The node agent (Orchestra's kubelet) calls
+`address_changed` from `agent.py`.
 
 A run is one start of a container, numbered from 1. A worker is the task that runs one pod. The `PodRegistry`
 has all workers by pod uid, and its `tell` sends one a message. In a container's state, `plan` has the
@@ -35,8 +36,8 @@ log = get_logger("agent.moves")
 # network.
 _NODE_FIELDS: Final = ("status.hostIP", "status.hostIPs")
 _ADDRESS_FIELDS: Final = (*_NODE_FIELDS, "status.podIP", "status.podIPs")
-# How many containers restart at a time. Fewer do while the old address still works, because clients may still
-# be using them.
+# How many containers restart at a time. The limit is lower while the old address still works, because the
+# containers may still be serving clients there.
 _PARALLEL_RESTARTS: Final = 4
 _PARALLEL_RESTARTS_WHILE_IN_USE: Final = 1
 # The longest wait for restarted containers to become ready, before the next ones are restarted.
@@ -171,9 +172,9 @@ class AddressChangeHandler:
             )
             kubernetes_event = instructions.RecordEvent("Normal", "NodeAddressChanged", message, container)
             self._record(worker.pod, kubernetes_event)
-            # `title` is the pod's "namespace/name".
+            namespaced_name = worker.title
             log.info(
-                "restarting a container for the node's new address", pod=worker.title, container=container
+                "restarting a container for the node's new address", pod=namespaced_name, container=container
             )
             await self._registry.tell(worker, events.RestartRequested(container, run=number))
         with contextlib.suppress(TimeoutError):

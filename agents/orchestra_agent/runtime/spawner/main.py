@@ -27,7 +27,7 @@ _OOM_SCORE = "-999"
 
 def main(arguments: list[str]) -> int:
     """Runs the spawner, and returns its exit status."""
-    # The arguments have one of these forms, in which BUILD is the checksum of the code:
+    # The arguments have one of these forms, in which BUILD is a checksum of the spawner's source files:
     #
     #     BUILD start LISTENER_FD NODE_TAG RUNTIME LINGER_SECONDS READY_FD DATA_DIRECTORY P1 P2 P3 HIDDEN...
     #     BUILD resume STATE_FD      take over from an older version
@@ -57,7 +57,7 @@ def main(arguments: list[str]) -> int:
         if not why_no_namespaces:
             # The spawner enters a mount namespace of its own, so that its mounts do not appear on the host.
             namespaces.enter_own()
-            # Prepares the overlayfs layer that hides such directories, and a tmpfs for the pods' layers.
+            # Prepares what the root file systems of all containers share.
             node_rootfs = NodeRootfs.make(directory, programs=paths[:3], hidden=paths[3:])
         # The forker starts the containers' processes, and owns their PID namespaces and cgroups.
         forker = Forker(int(node_tag), node_rootfs, directory).open()

@@ -33,8 +33,8 @@ log = get_logger("agent.streams")
 
 # The limit on concurrent streams, apart from those that MASTERS_STREAMS_MAX counts.
 STREAMS_MAX = 256
-# A master can reach webhooks and aggregated API servers through a port-forward stream of a node. The requests
-# for such streams have `for_master` set, and this separate limit.
+# A master can reach webhooks and aggregated API servers through a port-forward stream of a node. The request
+# for such a stream has `for_master` set. This is the limit on those streams.
 MASTERS_STREAMS_MAX = 2048
 
 
@@ -54,7 +54,7 @@ class StreamServer:
         self._images = images
         self._context = context
         self._find_worker = find_worker
-        # All tasks by stream id, and the subset that carries the masters' own connections.
+        # All tasks by stream id, and the subset whose requests have `for_master` set.
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._master_tasks: set[asyncio.Task[None]] = set()
 
@@ -92,7 +92,7 @@ class StreamServer:
         grpc_call: Call = method(metadata=((OPEN_STREAM_ID, id_),))
         task = asyncio.current_task()
 
-        # Otherwise a task that waits for a container's next output would not notice that the call has ended.
+        # Cancel the task when the call ends. It would not notice the end while it waits for container output.
         def cancel(_: object) -> None:
             if task is not None:
                 task.cancel()

@@ -47,7 +47,7 @@ def _open(root: str, path: str, *, make: bool) -> int:
     """Opens a path below `root` with O_PATH. With `make` it creates the directories that are missing."""
     names = deque(path.split("/"))
     links = 0
-    # The root and each directory on the way, for "..".
+    # A stack with the descriptors of the root and of each component opened so far. ".." pops one.
     opened = [os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)]
     try:
         mode = stat.S_IMODE(os.fstat(opened[0]).st_mode) if make else None

@@ -29,7 +29,7 @@ from orchestra.aio.http2.stream import Http2Stream
 UNREAD_BYTES_MAX: Final = 1 << 18
 # More messages than any stream has.
 _UNLIMITED: Final = 1 << 62
-# What each unread message counts in addition to its bytes, so that a stream of empty messages is bounded too.
+# Added to the size of each unread message, so that the number of buffered empty messages is bounded too.
 _MESSAGE_OVERHEAD_BYTES: Final = 64
 # A call that buffers at most this many bytes is not counted against the memory budget.
 _UNCOUNTED_BYTES: Final = 4096
@@ -193,6 +193,6 @@ class MessageBuffer:
             if self._stream.reader_bytes:
                 self._sender.set_reader_bytes(self._stream, self._unread_bytes + len(self._partial_message))
             if self._withheld_bytes and self._unread_bytes <= UNREAD_BYTES_MAX:
-                held, self._withheld_bytes = self._withheld_bytes, 0
-                self._sender.consumed(self._stream, held)
+                withheld, self._withheld_bytes = self._withheld_bytes, 0
+                self._sender.consumed(self._stream, withheld)
         return message

@@ -54,7 +54,7 @@ _NOT_COPIED_HEADERS: Final = (
 # All printable ASCII characters except the space.
 _URL_CHARACTERS: Final = "".join(map(chr, range(0x21, 0x7F)))
 # An HTML page is rewritten in pieces of this size, between which other tasks run.
-_PAGE_BYTES: Final = 32 << 10
+_HTML_PIECE_BYTES: Final = 32 << 10
 
 
 async def proxy_request(
@@ -68,13 +68,13 @@ async def proxy_request(
     """Sends the request to the port that `stream_request` names, and the response to the client.
 
     `call` has the client's HTTP request and its parsed URL (`target`). `pod_streams` opens streams to agents.
-    `prefix` is the URL path of the proxy, and `address` is the backend's address.
+    `prefix` is the request's path up to and including `/proxy`, and `address` is the backend's address.
     Raises: ApiError, and ConnectionError if the response is cut off.
     """
     request = call.request
     http = h11.Connection(h11.CLIENT)
     host = f"[{address}]" if ":" in address else address
-    # `stream_request.port` is a message that describes the port to connect to. Its `port` is the number.
+    # The outer `port` is a protobuf message, and the inner one is the port number.
     port = stream_request.port.port
     url_rewriter = UrlRewriter(
         prefix, proxy_host=request.header("host"), backend_hosts=(host, f"{host}:{port}")
@@ -178,7 +178,7 @@ async def _send_body(request: HttpRequest, data: bytes, http: h11.Connection, ba
 async def _relay_response(
     request: HttpRequest, http: h11.Connection, backend: ByteStream, url_rewriter: UrlRewriter
 ) -> None:
-    """Relays the backend's response to the client, or the raw bytes of both after a protocol upgrade."""
+    """Relays the backend's response to the client. After a protocol upgrade, it relays bytes both ways."""
     head = await next_event(http, backend)
     while not isinstance(head, h11.Response):
         if isinstance(head, h11.InformationalResponse) and head.status_code == 101:
@@ -218,10 +218,10 @@ async def _rewrite_page(
 
     def pieces(data: bytes) -> Iterator[bytes]:
         if decompressor is None:
-            yield from (data[at : at + _PAGE_BYTES] for at in range(0, len(data), _PAGE_BYTES))
+            yield from (data[at : at + _HTML_PIECE_BYTES] for at in range(0, len(data), _HTML_PIECE_BYTES))
             return
         while not decompressor.eof:
-            piece = decompressor.decompress(data, _PAGE_BYTES)
+            piece = decompressor.decompress(data, _HTML_PIECE_BYTES)
             if not piece:
                 return
             yield piece

@@ -3,8 +3,8 @@
 The ReplicaSet, ReplicationController and StatefulSet controllers each have a `PodBackoff`. It watches their
 pods and keeps a `BackoffState` for each workload (the *owner*), in memory only. The rules are in
 `plans/backoff.py`. A pod is *active* until it *ends*, that is, until it finishes or its deletion begins. It
-ends *early* if that happens soon after its creation, and not because its node was lost. The *cause* is a text
-that says why it ended. A replacement that has to wait is *held*.
+ends *early* if that happens soon after its creation, unless its node has stopped being Ready in between. The
+*cause* is a text that says why it ended. A replacement that has to wait is *held*.
 
 The *leader* is the master (control plane server) that runs the controllers. A *standby* master is not the
 leader yet, but already runs the informers' handlers.

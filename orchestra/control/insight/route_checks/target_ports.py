@@ -1,8 +1,10 @@
 """Explains why a Service's port or its targetPort leads nowhere, and suggests a value that would work.
 
 This is part of the diagnosis of why an Ingress or a Gateway API route does not work, and `services.py` calls
-it. A "rule" is a rule of that Ingress or route. A pod is "probed" if its listening sockets have been read,
-and its sockets are "shared" if it uses its node's network.
+it. A "rule" is a rule of that Ingress or route. A pod is "probed" if its node has reported its listening
+sockets; this has nothing to do with readiness probes. `is_shared` means that the pod shares its node's
+network (it has hostNetwork, or the node has no pod network), so that its `sockets` are those of the whole
+node.
 
 Each result is an `Observation`, a finding about the Service that is shown to a user. Its arguments are:
 
@@ -119,11 +121,11 @@ def not_listening(
     if target != first.port:
         text += f", which is {first.port}"
         text += " on the pod's node" if first.pod_sockets.is_shared else ""
-    bound = [each.address for each in first.pod_sockets.sockets if each.port == first.port]
+    bound_addresses = [each.address for each in first.pod_sockets.sockets if each.port == first.port]
     command_line = ""
-    if bound:
+    if bound_addresses:
         wildcard = "::" if ":" in first.address else "0.0.0.0"
-        listed = abbreviated_list(bound)
+        listed = abbreviated_list(bound_addresses)
         text += f", but {pod_text} listens there only on {listed}, and not on its address {first.address}."
         advice = f"Make the application listen on {wildcard}."
     elif first.pod_sockets.is_shared:

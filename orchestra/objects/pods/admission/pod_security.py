@@ -6,9 +6,9 @@ The admission plugins call `level_of` and `violations`. Labels such as
 Orchestra adds two pod annotations that give access to the host, and so need the level privileged:
 
 - DEVICES_ANNOTATION (`orchestra.dev/devices`) passes host devices to containers.
-- NODE_FILES (`orchestra.dev/node-files`), if its value is "live". Unlike Kubernetes, Orchestra can run a
-  program that is installed on the node as a container without an image. With "live", the root file system of
-  such a container is the node's own `/`, mounted read-only.
+- NODE_FILES (`orchestra.dev/node-files`) with the value "live" gives a container that has no image the node's
+  own `/` as its root file system, read-only. Unlike Kubernetes, Orchestra can run a program that is installed
+  on the node as a container without an image.
 
 Source: Kubernetes, "Pod Security Standards".
 """
@@ -45,7 +45,7 @@ _RESTRICTED_VOLUME_TYPES: Final = frozenset((
 ))  # fmt: skip
 _SELINUX_TYPES: Final = ("", "container_t", "container_init_t", "container_kvm_t", "container_engine_t")
 _CONFINING_PROFILES: Final = ("RuntimeDefault", "Localhost")
-_APPARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
+_APPARMOR_ANNOTATION_PREFIX: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 _Container = core.Container | core.EphemeralContainerCommon
 _SecurityContext = core.SecurityContext | core.PodSecurityContext
@@ -124,8 +124,8 @@ def _check_host_access(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_CheckR
     """Runs the checks of the level baseline that look at other things than security contexts."""
     spec = pod.spec
     annotations = sorted(pod.metadata.annotations.items())
-    shared = [f"{field}=true" for field in ("hostNetwork", "hostPID", "hostIPC") if getattr(spec, field)]
-    yield _CheckResult("host namespaces", ", ".join(shared))
+    enabled = [f"{field}=true" for field in ("hostNetwork", "hostPID", "hostIPC") if getattr(spec, field)]
+    yield _CheckResult("host namespaces", ", ".join(enabled))
     host_paths = (each.name for each in spec.volumes if each.volumeSource.HasField("hostPath"))
     yield _CheckResult("hostPath volumes", _format_names("volume", host_paths))
     for container in _all_containers(spec):
@@ -142,7 +142,7 @@ def _check_host_access(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_CheckR
     unconfined = (
         key
         for key, value in annotations
-        if key.startswith(_APPARMOR)
+        if key.startswith(_APPARMOR_ANNOTATION_PREFIX)
         and value not in ("", "runtime/default")
         and not value.startswith("localhost/")
     )

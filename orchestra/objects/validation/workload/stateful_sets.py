@@ -1,9 +1,9 @@
 """Validates the spec of a StatefulSet whenever one is created or updated.
 
-`errors` collects the violations. Kubernetes reports some of them with another field path or reason than
-Orchestra's command line shows. The methods `with_kubernetes_path(ours, theirs)` and
-`with_kubernetes_reason(theirs)` return a wrapper of `errors`. A violation that is added through it reaches
-REST clients, such as kubectl, with Kubernetes' path or reason.
+`errors` collects the violations. Orchestra's command line shows each with the field path and the reason given
+here. REST clients, such as kubectl, must get the ones that Kubernetes reports, which sometimes differ.
+`errors.with_kubernetes_path(ours, theirs)` and `errors.with_kubernetes_reason(theirs)` return a wrapper of
+`errors` that makes this replacement for REST clients.
 
 A check of a name's syntax, such as `names.dns_label`, returns an error message or None. `errors.one_of` also
 accepts "", unless it is called with `optional=False`. `errors.check_required` returns True for a valid value.

@@ -27,8 +27,8 @@ from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, SUPERUSERS, User
 
 _UNLIMITED: Final = [b"unlimited", b"unlimited"]
-# The search on the event loop reads at most this many file descriptors. A longer search uses a thread.
-_DESCRIPTORS_IN_LOOP: Final = 128
+# `_check_most_recent` blocks the event loop, so it reads at most this many file descriptors.
+_QUICK_CHECK_DESCRIPTORS_MAX: Final = 128
 # struct ucred: PID, UID and GID.
 _PEER_CREDENTIALS: Final = struct.Struct("=iII")
 
@@ -66,13 +66,13 @@ class LocalCallers:
         This short check runs on the event loop. In a thread it would be slower, because the thread would
         compete with the event loop for the GIL after each system call.
         """
-        # Asks the kernel for the uid and the inode of the client's socket. Reading /proc/net is too slow.
+        # Gets the uid and the inode of the client's socket, without the slow fallback of reading /proc/net.
         owner = peer_socket_owner(local_address, peer, falls_back_to_proc=False)
         if owner is None or owner.uid != os.geteuid():
             return None
         return (
             _local_user(owner.uid)
-            if _is_trusted_holder(self._recent_pids[0], owner.inode, _DESCRIPTORS_IN_LOOP)
+            if _is_trusted_holder(self._recent_pids[0], owner.inode, _QUICK_CHECK_DESCRIPTORS_MAX)
             else None
         )
 
@@ -82,9 +82,9 @@ class LocalCallers:
         if owner is None or owner.uid not in (0, os.geteuid()):
             return None
         if owner.uid != os.geteuid():
-            # The socket is root's, and this master cannot read the file descriptors of root's processes. So
-            # it trusts the socket only if each of root's processes is a host process, or has just exited and
-            # so has no limits to read. The second number after "Uid:" is the effective user.
+            # The socket is root's, but this master is not root, and cannot see which process holds it. So it
+            # trusts the socket only if each of root's processes is a host process, or has just exited and so
+            # has no limits to read. The second number after "Uid:" is the effective user.
             roots = [pid for pid in _all_pids() if _proc_field(pid, "status", b"Uid:")[1:2] == [b"0"]]
             is_trusted = bool(roots) and all(_is_host_process(pid) or not _lock_limits(pid) for pid in roots)
             return _local_user(0) if is_trusted else None
@@ -122,7 +122,7 @@ def _lock_limits(pid: int | str) -> list[bytes]:
 def _has_no_tag(pid: int) -> bool:
     """Whether a process has no tag: its RLIMIT_LOCKS is unlimited, or is the machine's default.
 
-    A finite value counts as the default if its soft and hard limit are equal, and this master has the same.
+    A finite limit is taken for that default if its soft and hard values are equal, and are this master's too.
     """
     limits = _lock_limits(pid)
     return limits == _UNLIMITED or (

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 # How often to retry opening a source, because an update of a ConfigMap or Secret may replace the file.
 _OPEN_RETRIES_MAX = 3
 # The kinds of volumes in which mounts can propagate between the containers of a pod.
-_SHARED_IN_POD = ("disk", "memory", "remote")
+_PROPAGATING_KINDS = ("disk", "memory", "remote")
 _FLAGS = {"nosuid": syscalls.MS_NOSUID, "nodev": syscalls.MS_NODEV, "noexec": syscalls.MS_NOEXEC}
 
 
@@ -71,7 +71,7 @@ class MountSpec:
         # The directory in /proc of a process in whose mount namespace the source is opened; "" for this
         # process.
         self.source_proc = ""
-        # Whether the container's root file system comes from an image.
+        # Whether the container has an image. Without one, it runs on the node's own files.
         self.in_image = False
 
 
@@ -80,13 +80,12 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
     mounts = []
     for row in config["mounts"]:
         mount = MountSpec(*row)
-        # `base` says what the container's root file system is made of, such as an image or the node's files.
         mount.in_image = config["base"] == "image"
         if mount.kind == "node":
             # A hostPath. `agent` is the agent's directory in /proc. It is "" unless the agent is root on the
             # host, since only root can enter its mount namespace.
             mount.source_proc = config["agent"]
-        elif mount.is_bidirectional and mount.kind in _SHARED_IN_POD:
+        elif mount.is_bidirectional and mount.kind in _PROPAGATING_KINDS:
             # The spawner's directory in /proc, which `share_volumes` has recorded.
             mount.source_proc = config["spawner_proc"]
         # `no_devices_in_volumes` is set if no cgroup restricts which devices the container may open. A pod
@@ -101,9 +100,9 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
 def open_sources(mounts: Sequence[MountSpec]) -> list[tuple[int, MountSpec]]:
     """Returns a descriptor for each mount's source. Raises: OSError.
 
-    Call it before the process switches to the container's root file system. The order is containerd's, by the
-    depth of the target, so that one volume may be inside another. It matters already here, because
-    /proc/mounts lists mounts in the order in which they were cloned.
+    Call it before the process switches to the container's root file system. As in containerd, the mounts are
+    sorted by the depth of their target, so that one volume may be inside another. They are also opened in
+    that order, because /proc/mounts lists mounts in the order in which they were cloned.
     """
     sources = []
     in_order = sorted(mounts, key=lambda mount: mount.target.count("/"))
@@ -171,7 +170,7 @@ def share_volumes(config: ProcessConfig, shared: list[str]) -> None:
     """
     for row in config["mounts"]:
         mount = MountSpec(*row)
-        if mount.kind in _SHARED_IN_POD and (mount.follows_host or mount.is_bidirectional):
+        if mount.kind in _PROPAGATING_KINDS and (mount.follows_host or mount.is_bidirectional):
             config["spawner_proc"] = os.path.realpath("/proc/self")
             if mount.volume not in shared:
                 syscalls.mount(mount.volume, mount.volume, "", syscalls.MS_BIND | syscalls.MS_REC)

@@ -238,12 +238,12 @@ def facts_of_gateway(plan: GatewayPlan) -> Iterator[Fact]:
             yield from (("node hosts below", listener.port, each) for each in wider_names(listener.hostname))
 
 
-def table_source_names(gateway: ResourceRef) -> tuple[str, str]:
-    """Returns the route table's names for the two results of `routes_of_gateway`."""
+def table_entry_names(gateway: ResourceRef) -> tuple[str, str]:
+    """Returns the route table's names for the two results of `table_entries_of_gateway`."""
     return str(gateway), f"{gateway}/nodes"
 
 
-def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
+def table_entries_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
     """Returns two entries for the route table: the Gateway's own fronts and hosts, and its node fronts.
 
     The route table keeps routing rules and a certificate for each "host": a pair of a front and a host name
@@ -273,7 +273,7 @@ def routes_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRoutes]:
                     hosts.setdefault(key, HostPart(certificate=certificate))
             first = served[0].certificate.name if served else ""
             hosts[HostKey(front.name, listener.hostname)] = HostPart(certificate=first, ends_search=has_wider)
-    own, node_fronts = table_source_names(plan.resource.ref)
+    own, node_fronts = table_entry_names(plan.resource.ref)
     return (
         SourceRoutes(own, plan.resource.created, hosts, [*plan.fronts.values()], [*certificates.values()]),
         SourceRoutes(node_fronts, _YOUNGEST, fronts=[*plan.node_fronts.values()]),

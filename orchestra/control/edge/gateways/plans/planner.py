@@ -20,8 +20,8 @@ from orchestra.control.edge.gateways.plans.gateways import (
     facts_of_gateway,
     plan_class,
     plan_gateway,
-    routes_of_gateway,
-    table_source_names,
+    table_entries_of_gateway,
+    table_entry_names,
 )
 from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,
@@ -155,26 +155,25 @@ class Planner:
         if before and plan and before.age != plan.age:
             # `age` is (creation time, ResourceRef), so the Gateway was deleted and recreated. Gateways may
             # share a port such as 443 on the nodes' own addresses, where the older one wins any conflict.
-            # Removing this Gateway's facts gets the Gateways that had lost against it planned again.
+            # Removing this Gateway's facts outdates the plans of the Gateways that had lost against it.
             self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
             # The routes that refer to this Gateway depend on its listeners.
             self.invalidate_dependents(ref)
-        # Each port of a Gateway is allocated a port on the nodes' proxies. Free the allocations that are no
-        # longer needed, and plan the Gateways again that have found no free port.
+        # Each port of a Gateway (a key of `fronts`) is allocated a port on the nodes' proxies. Free the
+        # allocations that are no longer needed, and then retry the Gateways that have found no free port.
         gateway_ports = plan.fronts.keys() if plan else ()
         has_freed_ports = self._ports.keep_only(ref, gateway_ports)
         if has_freed_ports:
             self.invalidate_dependents(FREE_PORT_FACT)
         if plan is None:
             self.gateways.pop(ref, None)
-            # Remove the route table entries that an earlier plan of this Gateway has added.
-            for entry_name in table_source_names(ref):
+            for entry_name in table_entry_names(ref):
                 self._table.remove(entry_name)
             return ()
         self.gateways[ref] = plan
         # These entries have the Gateway's ports, host names and certificates, and no routing rules.
-        for table_entry in routes_of_gateway(plan):
+        for table_entry in table_entries_of_gateway(plan):
             self._table.put(table_entry)
         return facts_of_gateway(plan)
 

@@ -6,7 +6,7 @@ the destination. `tasks.py`, which plans each task's next step, calls these pure
 
 A VolumeObserved is the current state of one volume: `node` has its data, and `claim` names its
 PersistentVolumeClaim. Its method `copies()` parses the annotation that stores the volume's tasks:
-`copies().task` is the running task, and `copies().ended` is the outcome of the last finished one.
+`copies().task` is the running task, and `copies().ended` has the id and the outcome of the last finished one.
 
 A volume's `group.others` are the other volumes that share pods with it. When a user moves one volume, each of
 the others starts a move with the same task id, and all pass through the stages together:
@@ -28,7 +28,7 @@ from orchestra.objects.volumes.copies import Task, title
 _STAGES = (record.ASKED, record.COPYING, record.STOPPING, record.INSTALLING)
 
 
-def followers(observed: VolumeObserved, task: Task) -> list[VolumeObserved]:
+def others_to_move(observed: VolumeObserved, task: Task) -> list[VolumeObserved]:
     """Returns the group's other volumes that are not yet on the node of a move. Empty for other tasks."""
     return (
         [each for each in observed.group.others if each.node != task.node] if task.verb == record.MOVE else []
@@ -55,7 +55,7 @@ def task_to_join(observed: VolumeObserved) -> Task | None:
 
 def why_others_cannot_join(observed: VolumeObserved, task: Task) -> str:
     """Returns why the group's other volumes cannot join a move now, or "" if they can."""
-    for other in followers(observed, task):
+    for other in others_to_move(observed, task):
         other_task = other.copies().task
         if other_task and not _move_of(other, task.node):
             # A task's title is a phrase such as "move to n2".
@@ -65,7 +65,7 @@ def why_others_cannot_join(observed: VolumeObserved, task: Task) -> str:
 
 def why_others_failed(observed: VolumeObserved, task: Task) -> str:
     """Returns why the move of another volume of the group has failed, or "" if none has."""
-    for other in followers(observed, task):
+    for other in others_to_move(observed, task):
         ended = other.copies().ended
         if ended and ended.id == task.id and ended.failed:
             # The message is "TITLE has failed: REASON", of which this takes the reason.
@@ -80,4 +80,6 @@ def _progress(task: Task | None) -> tuple[int, bool]:
 
 def is_ahead(observed: VolumeObserved, task: Task) -> bool:
     """Whether a move has to wait until the group's other volumes have made the same progress."""
-    return any(_progress(_move_of(each, task.node)) < _progress(task) for each in followers(observed, task))
+    return any(
+        _progress(_move_of(each, task.node)) < _progress(task) for each in others_to_move(observed, task)
+    )

@@ -287,9 +287,8 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
         snapshot = observed.new_snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
         return _succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
-    # The followers are the volumes that have to move with this one, and are not on the task's node yet.
-    if followers := move_groups.followers(observed, task):
-        task.summary += f"; together with {', '.join(each.claim for each in followers)}"
+    if others := move_groups.others_to_move(observed, task):
+        task.summary += f"; together with {', '.join(each.claim for each in others)}"
         task.ready = task.stage
         return Write(copies)
     source = _source(observed, copies, task)
