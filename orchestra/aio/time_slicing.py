@@ -24,8 +24,8 @@ from orchestra.base.steps import Steps
 
 T = TypeVar("T")
 
-# Each budget's time in one iteration. It is this short because the three budgets add up, and because a step
-# that sends a write to the store causes about the same amount of work later, when the response arrives.
+# Each budget's time in one iteration. It is this short because the three budgets add up, and because writes
+# to the cluster's database take about as much time again later, when their responses are processed.
 SLICE_SECONDS: Final = 0.003
 # Each budget's steps in one iteration, until `use_timed_budgets` is called. Tests that simulate a cluster
 # never call it: they count steps and read no clock, so that they are deterministic.
@@ -134,6 +134,7 @@ async def yield_if_due(*, for_cache: bool = False, for_response: bool = False) -
         waiter = asyncio.get_running_loop().create_future()
         queue.append(waiter)
         await waiter
+        # If the budget is spent again, this task goes back to the front of the line.
         queue = budget.woken_too_late
 
 

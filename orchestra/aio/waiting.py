@@ -49,7 +49,7 @@ async def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs)
 
 
 async def in_daemon_thread(call: Callable[[], T]) -> T:
-    """Runs code that may block forever, such as reading a pipe, in a thread that does not delay the exit."""
+    """Runs code that may block forever, such as reading a pipe. The process can exit while it still runs."""
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[T] = loop.create_future()
 

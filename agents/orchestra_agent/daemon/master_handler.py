@@ -85,7 +85,7 @@ class MasterHandler:
         services_caught_up = await parts.updates.handle(orders)
         # `synced` marks the last batch of a session's initial snapshot.
         if orders.synced:
-            # `store` is the on-disk copy of the node's objects. It keeps only the pods that have a worker.
+            # `store` is the on-disk copy of the node's objects. Delete the pods that have no worker from it.
             parts.store.delete_other_pods(parts.registry.uids())
         # The resulting task waits for the `pending` task, and also for the ingress proxy.
         all_caught_up = parts.ingress.handle(orders, pending=services_caught_up)
@@ -100,7 +100,7 @@ class MasterHandler:
             worker.drained()
 
     def reboot(self, order: wire.Reboot) -> None:
-        """Passes on the master's request to reboot the machine. The agent's settings may not allow it."""
+        """Lets `rebooter` reboot the machine as the master requests, if the agent's settings allow that."""
         self._parts.rebooter.take(order)
 
     def follow_loads(self, uids: Sequence[str]) -> None:

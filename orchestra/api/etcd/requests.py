@@ -119,12 +119,9 @@ def delete_of(request: pb.DeleteRangeRequest) -> DeleteRange:
 
 
 def txn_of(
-    request: pb.TxnRequest, compacted: int = NEVER_COMPACTED, operations_max: int = MAX_OPERATIONS
+    request: pb.TxnRequest, compact_revision: int = NEVER_COMPACTED, operations_max: int = MAX_OPERATIONS
 ) -> Txn:
-    """Validates a TxnRequest and converts it to the store's Txn.
-
-    `compacted` is the store's compact revision. Raises: EtcdError.
-    """
+    """Validates a TxnRequest and converts it to the store's Txn. Raises: EtcdError."""
     longest = max(len(request.compare), len(request.success), len(request.failure))
     if longest > operations_max:
         raise EtcdError(TOO_MANY_OPS)
@@ -132,12 +129,12 @@ def txn_of(
     nested_max = operations_max - longest
     return Txn(
         [_compare_of(compare) for compare in request.compare],
-        _ops_of(request.success, compacted, nested_max),
-        _ops_of(request.failure, compacted, nested_max),
+        _ops_of(request.success, compact_revision, nested_max),
+        _ops_of(request.failure, compact_revision, nested_max),
     )
 
 
-def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: int) -> list[Op]:
+def _ops_of(requests: Sequence[pb.RequestOp], compact_revision: int, operations_max: int) -> list[Op]:
     ops: list[Op] = []
     for request in requests:
         which = request.WhichOneof("request")
@@ -151,7 +148,7 @@ def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: in
                 ops.append(Put(key, put.value, put.lease, put.prev_kv))
         elif which == "request_range":
             read = range_of(request.request_range)
-            if read.revision < min(0, compacted):
+            if read.revision < min(0, compact_revision):
                 # Our store would treat any negative revision as "the newest". Within a transaction, etcd
                 # rejects a revision below the compact revision, which starts at -1. So revision -1 works
                 # until the first compaction, and -2 never does.
@@ -160,7 +157,7 @@ def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: in
         elif which == "request_delete_range":
             ops.append(delete_of(request.request_delete_range))
         elif which == "request_txn":
-            ops.append(txn_of(request.request_txn, compacted, operations_max))
+            ops.append(txn_of(request.request_txn, compact_revision, operations_max))
         else:
             # The operation has no request in it. etcd reports that as "key not found".
             raise EtcdError(KEY_NOT_FOUND)
@@ -172,7 +169,7 @@ def _compare_of(request: pb.Compare) -> Compare:
     if not request.key:
         raise EtcdError(EMPTY_KEY)
     if not (0 <= request.target < len(_TARGETS) and 0 <= request.result < len(_RESULTS)):
-        raise EtcdError(RpcStatus(EMPTY_KEY.code, "etcdserver: invalid comparison"))
+        raise EtcdError(RpcStatus(Code.INVALID_ARGUMENT, "etcdserver: invalid comparison"))
     target = _TARGETS[request.target]
     value: int | bytes
     if target is CompareTarget.MOD:

@@ -12,10 +12,12 @@ from typing import Final
 # written by Orchestra.
 MARK_NAME: Final = "orchestra.dev"
 
+_HOME_KUBECONFIG: Final = os.path.join("~", ".kube", "config")
+
 
 def _named_paths(environment: Mapping[str, str]) -> list[str]:
     named = [each for each in environment.get("KUBECONFIG", "").split(os.pathsep) if each]
-    return list(dict.fromkeys(named)) or [os.path.join("~", ".kube", "config")]
+    return list(dict.fromkeys(named)) or [_HOME_KUBECONFIG]
 
 
 def default_path(environment: Mapping[str, str]) -> str:
@@ -27,7 +29,7 @@ def default_path(environment: Mapping[str, str]) -> str:
 def paths_with_orchestra_entries(environment: Mapping[str, str]) -> list[str]:
     """Returns those of the files in KUBECONFIG and ~/.kube/config whose text contains MARK_NAME."""
     found = []
-    for path in dict.fromkeys((*_named_paths(environment), *_named_paths({}))):
+    for path in dict.fromkeys((*_named_paths(environment), _HOME_KUBECONFIG)):
         expanded = os.path.expanduser(path)
         # Only regular files, because reading a pipe could block. An unreadable file is skipped, since the
         # user's kubectl cannot use it either.

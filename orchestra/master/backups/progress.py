@@ -35,11 +35,11 @@ class BackupProgress:
     # masters' startup flags. A new cluster with the same flags would get the same id, and so would delete the
     # old cluster's backups.
     series: str
-    # Of the last successful backup: its Unix time, its size in bytes, and the version of the cluster's set of
-    # encryption and signing keys (the keyring) at that time. All are 0 before the first backup. When the
-    # version changes, an Event tells the user to save the new keys, which a restore needs.
+    # The Unix time and the size in bytes of the last successful backup, or 0 before the first.
     taken: int = 0
     size: int = 0
+    # The version of the cluster's encryption and signing keys at that backup, or 0. When the version changes,
+    # an Event tells the user to save the new keys, which a restore needs.
     keyring_version: int = 0
 
 
@@ -72,6 +72,6 @@ async def last_taken(store: Store, cluster: str) -> int:
 
 
 async def save_progress(store: Store, progress: BackupProgress, guards: Sequence[Compare]) -> None:
-    """Writes the progress, if the `guards` of the leader's term still hold. Raises: StoreUnavailable."""
+    """Writes the progress. Raises: StoreUnavailable, also if this master no longer leads."""
     if not (await store.txn(Txn(guards, [Put(KEY, json.dumps(asdict(progress)).encode())]))).succeeded:
         raise StoreUnavailable("another master leads")

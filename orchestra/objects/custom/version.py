@@ -70,6 +70,7 @@ class CustomVersion(Resource, CustomVersionForm):
         self.scalable = spec.subresources.HasField("scale")
         # This reads and writes the fields that the scale subresource exposes, such as the replicas.
         self.scale = ScalePaths(spec.subresources.scale) if self.scalable else None
+        # The path of the field that holds the desired number of replicas.
         self.replicas_path = self.scale.spec_replicas_path if self.scale else ()
         # The paths of the fields that field selectors support besides the name and the namespace.
         self.selectable = tuple(each.jsonPath.removeprefix(".") for each in spec.selectableFields)
@@ -120,7 +121,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return Columns(self.spec.additionalPrinterColumns)
 
     def adopt(self, obj: Any) -> Any:
-        """Sets a CustomObject's apiVersion, kind, plural and scope, and returns it. Converts no content."""
+        """Fills in a CustomObject's apiVersion, kind, plural and scope, and returns the same object."""
         obj.apiVersion = self.api_version
         obj.kind = self.kind
         obj.plural = self.plural
@@ -128,7 +129,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return obj
 
     def to_stored(self, obj: Any) -> Any:
-        """Returns the object in the form in which it is stored. That only needs `adopt`."""
+        """Returns the object as it is stored: with its type fields filled in, and its content unconverted."""
         return self.adopt(obj)
 
     def replicas(self, obj: custom.CustomObject) -> int:

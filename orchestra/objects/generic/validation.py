@@ -35,8 +35,9 @@ WARNINGS_MAX = 200
 def validate_as_sent(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     """Validates an object as the client sent it, for errors that defaulting would hide.
 
-    An example is an explicit "" in a Job's completionMode. These violations are marked as "lenient": the REST
-    API rejects the write, as Kubernetes does, but Orchestra's own gRPC API accepts it with a warning.
+    An example is an explicit "" in a Job's completionMode. `errors.lenient` adds to `errors`, and marks each
+    violation as "lenient": the REST API rejects the write, as Kubernetes does, but Orchestra's own gRPC API
+    accepts it with a warning.
     """
     errors = FieldErrors()
     strategy_of(kind_of(obj)).validate_before_defaults(errors.lenient, obj, old)
@@ -54,8 +55,8 @@ def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]
 def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> list[Violation]:
     """Validates an object that is about to replace `old`.
 
-    subresource: the subresource that was written, or "" for the whole object. Violations that `old` has too
-    are not reported, so that an object that was stored before a rule existed can still be updated.
+    `subresource` is the one that was written, or "" for the whole object. Violations that `old` has too are
+    not reported, so that an object that was stored before a rule existed can still be updated.
     """
     errors = FieldErrors()
     strategy = strategy_of(kind_of(new))

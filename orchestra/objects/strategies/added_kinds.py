@@ -20,7 +20,7 @@ class CustomStrategy(Strategy[ApiObject]):
     # The fields of the metadata that a write of the `status` subresource may also change: none.
     metadata_writable_via_status = ()
     # The most strings, numbers, lists and other JSON values that one object may contain, at any depth. This
-    # is the parser's own limit for a document. Most built-in kinds have a lower one.
+    # is the limit for parsing any JSON or YAML document. Most built-in kinds have a lower one.
     values_max = DOCUMENT_VALUES_MAX
 
 

@@ -30,6 +30,7 @@ PROVISIONER: Final = "orchestra.dev/local"
 LOCAL_CLASS: Final = "local"
 # This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
 FOLDER_PARAMETER: Final = "folder"
+# The default parent of the home folders, in the node agent's data directory.
 VOLUMES_FOLDER: Final = "volumes"
 DATA_FOLDER: Final = "data"
 
@@ -59,8 +60,8 @@ SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 
 # The constants from here to ERASED_ON are annotations of a volume.
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
-# The volume's size, such as "1Gi". It is set once the volume's node reports that it has created the home
-# folder, and pods wait for it. Once it is set, an agent does not replace a missing folder with an empty one.
+# Marks that the volume's node has reported creating the home folder. The value is the size, such as "1Gi".
+# Pods wait for this annotation. Once it is set, an agent does not replace a missing folder with an empty one.
 PROVIDED: Final = "orchestra.dev/provided"
 # This is `enforced` if the node's file system limits the volume to that size, and otherwise `none`.
 QUOTA: Final = "orchestra.dev/quota"

@@ -23,7 +23,7 @@ _NODE_LIMIT_MIN: Final = 4096
 # The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
 # a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
 _NAMESPACE_FACTOR: Final = 4
-# A budget whose token bucket is full needs no entry. Such entries are swept only above this many entries.
+# Full token buckets are removed from `CallerUsage._refilled_at` only if it has more than this many entries.
 _SWEEP_SIZE_MIN: Final = 1024
 
 
@@ -143,10 +143,11 @@ class CallerUsage:
 
 
 def _budget_names(user: User) -> list[str]:
-    """Returns the names of a user's budgets.
+    """Returns the names of the budgets that count a user's streams.
 
     Streams are counted even while there is no limit, because a reload of the configuration may set one.
     """
+    # Any limit but 0 gives the same names.
     return [name for name, _ in _budgets(user, limit=1)]
 
 

@@ -30,7 +30,7 @@ class CommandProposer(Protocol):
     """Appends commands to the Raft log. The one for tests applies them immediately instead."""
 
     def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
-        """Returns the command's result once it is durable and applied to the machine.
+        """Returns the command's result once it is durable and applied to the state machine.
 
         decoded: the decoded `command`, if the caller has it; saves decoding it again.
         Raises: CommandRefused, StoreUnavailable, NoSpace.
@@ -38,7 +38,7 @@ class CommandProposer(Protocol):
         ...
 
     async def read_barrier(self) -> None:
-        """Returns when the machine has applied every write that any member acknowledged before the call.
+        """Returns when every write acknowledged before the call, by any member, is applied here.
 
         Raises: StoreUnavailable.
         """
@@ -82,7 +82,7 @@ class LocalStore:
         return self._machine.compact_revision
 
     async def range(self, request: Range) -> RangeResult:
-        """Reads keys from the machine, after a read barrier unless the request is serializable.
+        """Reads keys from the state machine, after a read barrier unless the request is serializable.
 
         Raises: Compacted, FutureRevision, EmptyKey, StoreUnavailable.
         """
@@ -179,11 +179,11 @@ class LocalStore:
     # Called by the code that applies commands.
 
     def applied(self) -> None:
-        """Notifies the watches that the machine has applied commands."""
+        """Notifies the watches that the state machine has applied commands."""
         self._watches.advance()
 
     def replace(self, machine: KvStateMachine) -> None:
-        """Replaces the machine by a newer one: a snapshot was installed."""
+        """Switches to the state machine that was built from a newly installed Raft snapshot."""
         self._machine = machine
         self._watches.replace(machine)
 

@@ -48,7 +48,7 @@ class TcpServer:
         self._idle_s = settings.idle_s
         # Limits the connections: each takes one slot, and a single client can hold at most half of the slots.
         self._quota = Quota(settings.connections_max)
-        # The task of each connection, with the client's address. Each holds one slot of `_quota`.
+        # The client's address and the writer of each connection, by the task that serves the connection.
         self._connections: dict[asyncio.Task[None], tuple[str, asyncio.StreamWriter]] = {}
         self._one_query_per_iteration = asyncio.Lock()
         self._closed = False

@@ -44,7 +44,7 @@ def no_loopback_addresses(service: core.Service) -> Sequence[tuple[ListenAddress
 def cluster_ip_variables(services: Iterable[core.Service]) -> dict[str, str]:
     """Returns the variables for a pod that can reach cluster IPs."""
     variables: dict[str, str] = {}
-    for service in _first_by_name(services):
+    for service in _sorted_and_capped(services):
         if service.spec.clusterIP not in ("", "None"):
             variables |= _variables_of_service(
                 service, service.spec.clusterIP, [(p, p.port) for p in service.spec.ports]
@@ -57,7 +57,7 @@ def service_variables(
 ) -> dict[str, str]:
     """Returns the variables for a pod that cannot reach cluster IPs. `address` is the node's IP address."""
     variables: dict[str, str] = {}
-    for service in _first_by_name(services):
+    for service in _sorted_and_capped(services):
         ports = [port for port in service.spec.ports if port.nodePort and (port.protocol or "TCP") == "TCP"]
         if ports and service.spec.externalTrafficPolicy != "Local":
             variables |= _variables_of_service(service, address, [(port, port.nodePort) for port in ports])
@@ -68,7 +68,7 @@ def service_variables(
     return variables
 
 
-def _first_by_name(services: Iterable[core.Service]) -> list[core.Service]:
+def _sorted_and_capped(services: Iterable[core.Service]) -> list[core.Service]:
     return sorted(services, key=lambda service: service.metadata.name)[:SERVICES_MAX]
 
 

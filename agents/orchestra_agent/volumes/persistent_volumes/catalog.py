@@ -89,13 +89,14 @@ class VolumeCatalog:
     def is_outdated(self, name: str) -> bool:
         """Whether the master lists an older version of a volume than this node knows.
 
-        The node leaves such a volume alone until the master has updated its object from `last_known`.
+        The node reports its newer object to the master, and leaves the volume alone until the master has
+        caught up.
         """
         listed = self.volumes.get(name)
-        held = self.last_known.get(name)
-        if not self.is_current or listed is None or held is None or name in self.erased:
+        known = self.last_known.get(name)
+        if not self.is_current or listed is None or known is None or name in self.erased:
             return False
-        return version_of(held) > version_of(listed)
+        return version_of(known) > version_of(listed)
 
     def why_erased(self, name: str) -> str:
         """Explains a volume that is listed although the node has erased it; "" for any other."""
@@ -115,7 +116,7 @@ class VolumeCatalog:
         self.is_current = False
 
     def handle(self, orders: wire.Orders) -> None:
-        """Applies the updates of volumes and claims in a batch. `synced` marks the initial list's end."""
+        """Applies a batch of updates. `orders.synced` is set in the last batch of the initial list."""
         target = self._initial_list or self
         has_changed = False
         for order in orders.orders:

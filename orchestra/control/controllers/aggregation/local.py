@@ -60,7 +60,8 @@ class LocalApisReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates missing APIServices, and corrects or deletes the APIServices of custom groups."""
         objects = self._objects
-        # `defined` loads the CustomResourceDefinitions into `objects.kinds`. Wait until it is up to date.
+        # `objects.kinds` is the registry of all kinds. Wait until `defined` has loaded the latest
+        # CustomResourceDefinitions into it.
         await objects.defined.catch_up()
         # A resource here is one served API version of a kind, and its `stored` is the `Kind` it belongs to.
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)

@@ -88,7 +88,8 @@ class GarbageCollector:
         # The dependents that name an owner of an unknown kind, as ordered sets by the owner's (group, kind).
         # They are queued again when that kind is defined.
         self._with_unknown_owner: dict[tuple[str, str], dict[ObjectKey, None]] = {}
-        # With METADATA, the handler is not called for changes that affect only the spec or the status.
+        # `subscribe_all` returns a live mapping, which changes as custom kinds are added and removed. With
+        # METADATA, the handler is not called for changes that affect only the spec or the status.
         self._caches = context.informers.subscribe_all(
             lambda kind: kind is not EVENT, self._changed, METADATA
         )
@@ -318,12 +319,12 @@ class GarbageCollector:
         # that lose their reference to it, and `plan.queue` has the dependents to reconcile.
         if plan.finish:
             # Before the finalizer is removed, all caches must catch up. Otherwise a dependent that they do
-            # not show yet would later be deleted instead of orphaned. The first wait is for newly created
-            # CustomResourceDefinitions, whose kinds have no cache yet.
+            # not show yet would later be deleted instead of orphaned. `defined` loads the
+            # CustomResourceDefinitions. Wait for it first, because a newly defined kind has no cache yet.
             await self._objects.defined.catch_up()
             if isinstance(obj, RemoteObject):
-                # A remote object's resourceVersion is not a revision of the cluster's database. This list
-                # serves only to get the database's current revision, so its kind is arbitrary.
+                # A remote object's resourceVersion is not a revision of the cluster's database. Get the
+                # database's current revision from a list request, for which any kind would do.
                 revision = (await self._objects.list(API_SERVICE, limit=1)).revision
             else:
                 revision = int(obj.metadata.resourceVersion)
@@ -356,7 +357,7 @@ class GarbageCollector:
         await unless_gone(self._store_for(kind).mutate(kind, namespace, name, change, uid=obj.metadata.uid))
 
     async def _delete(self, obj: ApiObject, policy: str) -> None:
-        """Deletes an object unless it has changed since it was read, since it may have gained an owner."""
+        """Deletes an object unless it has changed since it was read: it may have gained an owner."""
         options = delete_options(obj, unchanged=True)
         options.propagationPolicy = policy
         kind, namespace, name = _key(obj)

@@ -22,7 +22,7 @@ from orchestra.pb import core
 class ShutdownDeadlines:
     """The two deadlines of a node's shutdown, on the monotonic clock."""
 
-    # When the critical pods are evicted too.
+    # When the critical pods are evicted, even if ordinary pods are still left.
     critical_at_ns: int
     # When the machine will be down.
     ends_ns: int

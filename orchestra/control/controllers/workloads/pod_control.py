@@ -38,7 +38,7 @@ class PodChanges:
     """The result of `PodControl.apply`: what was actually done."""
 
     created: list[core.Pod] = field(default_factory=list)
-    # The uids of the active pods that were deleted.
+    # The uids of the unfinished pods that were deleted.
     deleted: set[str] = field(default_factory=set)
     # The latest state of those deleted pods that remain in the store until they have stopped.
     terminating: list[core.Pod] = field(default_factory=list)
@@ -150,6 +150,7 @@ class PodControl:
         self._recorder.record(owner, "Normal", "SuccessfulDelete", success_message("delete", owner, pod))
 
     async def _delete_without_backoff(self, owner: WorkloadObject, pod: core.Pod) -> tuple[core.Pod, bool]:
+        """Deletes a pod, and tells `backoff` not to count the pod's end as a failure."""
         with self._backoff.intentional_deletion(pod) if self._backoff is not None else nullcontext():
             return await self._writes.delete(key_of(owner), pod)
 

@@ -36,9 +36,9 @@ def why_unplaced(
     """
     # Terminating pods need no room, and are left out. But if all of `pods` are terminating, they are checked
     # anyway, because the pods that replace them will need the same room.
-    staying = [pod for pod in pods if not pod.metadata.HasField("deletionTimestamp")] or pods
+    to_place = [pod for pod in pods if not pod.metadata.HasField("deletionTimestamp")] or pods
     uids = {pod.metadata.uid for pod in pods}
-    priority = min(map(_preempts_below, staying), default=0)
+    preemptible_below = min(map(_preempts_below, to_place), default=0)
     view = ClusterView()
     name = node.metadata.name
     view.set_node(node)
@@ -46,23 +46,23 @@ def why_unplaced(
         if (
             pod.metadata.uid not in uids
             and pod.status.phase not in FINISHED
-            and pod.spec.priority >= priority
+            and pod.spec.priority >= preemptible_below
         ):
             view.place(pod.metadata.uid, name, shape_of(pod))
-    for pod in staying:
+    for pod in to_place:
         # The name of one policy that selects the pod, or "".
         policy_name = "" if policies is None else policies.first_of(pod)
         shape = without_inter_pod_rules(shape_of(pod, policy_name))
         if why := SchedulingCycle(view).rejection_reason(shape, view.nodes[name]):
             return f'pod "{pod.metadata.name}" ({why})'
         view.place(pod.metadata.uid, name, shape)
-    return _why_excluded(cluster, pods, staying, name) if cluster and name in cluster.view.nodes else ""
+    return _why_excluded(cluster, pods, to_place, name) if cluster and name in cluster.view.nodes else ""
 
 
 def _why_excluded(
-    cycle: SchedulingCycle, pods: Sequence[core.Pod], staying: Sequence[core.Pod], name: str
+    cycle: SchedulingCycle, pods: Sequence[core.Pod], to_place: Sequence[core.Pod], name: str
 ) -> str:
-    """Checks affinity and spread in a dry run that removes `pods`, and adds `staying` to node `name`."""
+    """Checks affinity and spread in a dry run that removes `pods`, and adds `to_place` to node `name`."""
     view = cycle.view
     target = cycle.view.nodes[name]
     # Each pod's present node and shape, which are None if it is on no node.
@@ -71,7 +71,7 @@ def _why_excluded(
         view.without((view.nodes[node], shape) for node, shape in placed if node and shape),
         ExitStack() as undo,
     ):
-        remaining = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in staying]
+        remaining = [(pod.metadata.name, replace(shape_of(pod), is_terminating=False)) for pod in to_place]
         while remaining:
             # A pod may have an affinity to another one of these, so any pod that fits is added next.
             # `exclusions` returns the affinity and spread constraints that forbid a node. `each.nodes` is a

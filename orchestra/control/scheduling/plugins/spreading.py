@@ -48,7 +48,7 @@ from orchestra.control.scheduling.plugins.taints import TaintToleration
 
 SKEWED: Final = "node(s) didn't match pod topology spread constraints"
 UNLABELLED: Final = f"{SKEWED} (missing required label)"
-# Sums of weighted counts must be integers, so they are multiplied by this factor.
+# The keys of a `NodesByValue` are integers, so fractional weights are multiplied by this factor and rounded.
 _FIXED_POINT_SCALE: Final = 1000
 
 
@@ -198,6 +198,7 @@ def spreads_by_zone(view: ClusterView, shape: PodShape) -> bool:
     zone_count = len(zones) - 1 if None in zones else len(zones)
     if zone_count < 2 or not shape.owner or shape.rules.spreads:
         return False
+    # `shape.affinity` is the node affinity.
     prefers_nodes = (
         shape.affinity is not None and shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
     )

@@ -21,7 +21,7 @@ class SudoPasswords:
     def __init__(self, ask: Callable[[str], str]) -> None:
         self._ask = ask
         self._lock = asyncio.Lock()
-        # The password that each host tries first. While no host has accepted any, it is the last one typed.
+        # The password that each host tries first. Until a host accepts one, this is the latest answer.
         self._common: str | None = None
         # The user's first answer, which is the most likely one to suit most hosts.
         self._first: str | None = None

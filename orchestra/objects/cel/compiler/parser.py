@@ -37,6 +37,7 @@ DEPTH_MAX: Final = 100
 _REWORDED_LENGTH_MAX: Final = 256
 _ERROR_LENGTH_MAX: Final = 4096
 
+# The library's configuration, in YAML: the extensions of the language that it should accept.
 _EXTENSIONS: Final = "extensions: [{name: optional, version: latest}, {name: two-var-comprehensions}]"
 _PIECES_MAX: Final = 128
 # The identifier that replaces a piece while the text around it is parsed.
@@ -70,7 +71,7 @@ class _TooDeep(CompileError):
 
 
 @cache
-def _library(*, quick: bool) -> Any:
+def _library(*, fast: bool) -> Any:
     """Returns the library's environment, with the fast parser or the slow one."""
     try:
         from cel_expr_python import cel
@@ -80,13 +81,13 @@ def _library(*, quick: bool) -> Any:
             f"glibc 2.27 and Python up to 3.14 ({missing})"
         ) from None
     config = cel.NewEnvConfigFromYaml(_EXTENSIONS)
-    return cel.NewEnv(config=config, options=cel.Options(enable_pratt_parser=quick))
+    return cel.NewEnv(config=config, options=cel.Options(enable_pratt_parser=fast))
 
 
 def _parse_with_library(text: str, start: int) -> Fields:
     """Parses `text[start:]` with the library, and returns the ParsedExpr message. Raises: CompileError."""
     try:
-        packed = _library(quick=True).compile(text[start:], disable_check=True).serialize()
+        packed = _library(fast=True).compile(text[start:], disable_check=True).serialize()
     except RuntimeError as error:
         if "recursion limit" in str(error).partition("\n")[0]:
             raise _TooDeep(_TOO_DEEP) from None
@@ -113,7 +114,7 @@ def _syntax_error_message(text: str, message: str) -> str:
     """Returns a syntax error in cel-go's wording if possible, and without the library's status code."""
     if len(text) <= _REWORDED_LENGTH_MAX:
         try:
-            _library(quick=False).compile(text, disable_check=True)
+            _library(fast=False).compile(text, disable_check=True)
         except RuntimeError as error:
             message = str(error) if str(error).startswith("INVALID_ARGUMENT") else message
     return re.sub(r"^[A-Z_]+: | \[[A-Z_]+\]$", "", message[:_ERROR_LENGTH_MAX])
@@ -196,11 +197,11 @@ class _Reader:
         parsed = _parse_with_library(text + self._text[copied_until:end], start)
         # source_info.positions is a map from a node's id (field 1) to its offset (field 2).
         positions = map(_decode_fields, _decode_fields(parsed[3][0]).get(4, ()))
-        outer = self._offsets, self._inner_pieces
+        enclosing_state = self._offsets, self._inner_pieces
         self._offsets = {entry[1][0]: start + entry.get(2, (0,))[0] for entry in positions}
         self._inner_pieces = inner
         tree = self.decode_node(parsed[2][0], depth)
-        self._offsets, self._inner_pieces = outer
+        self._offsets, self._inner_pieces = enclosing_state
         return tree
 
     def decode_node(self, data: bytes, depth: int) -> ExprNode:
@@ -210,9 +211,9 @@ class _Reader:
             raise _too_large_error()
         if depth > DEPTH_MAX:
             raise CompileError(_TOO_DEEP)
-        outer = _decode_fields(data)
-        offset = min(self._offsets.get(outer.pop(2)[0], 0), len(self._text))
-        ((number, (body,)),) = outer.items()
+        expr = _decode_fields(data)
+        offset = min(self._offsets.get(expr.pop(2)[0], 0), len(self._text))
+        ((number, (body,)),) = expr.items()
         fields = _decode_fields(body)
 
         def children(*numbers: int, among: Fields = fields) -> list[ExprNode]:

@@ -50,7 +50,7 @@ from orchestra.store.informer import Informer
 T = TypeVar("T")
 
 # The loop's timers count milliseconds. A step that is due sooner is resumed at once.
-_TIMER_SECONDS: Final = 0.001
+_TIMER_RESOLUTION_SECONDS: Final = 0.001
 
 
 class _Request(Ticket, FlowAccount):
@@ -68,7 +68,7 @@ class _Request(Ticket, FlowAccount):
 
     @property
     def caller(self) -> object:
-        """A key that is equal for all requests of the same flow."""
+        """A key that is equal for all requests of a flow. It lets flows take turns in the thread pool."""
         return id(self.flow)
 
     def release_seat(self) -> None:
@@ -132,8 +132,8 @@ class FlowControl:
         """
         now = time.monotonic()
         if flow_class.level == EXEMPT:
-            # An exempt request is not paced. But `Pacing` relaxes its limit while only one flow is active, so
-            # it must know that this request is active too.
+            # An exempt request is not paced. But a flow gets a larger share of the loop's time while it is
+            # the only active one, so `Pacing` must know that this request competes with it.
             self.pacing.note_exempt(now)
             return await serve()
         flow = self._seats.get_flow(flow_class.level, flow_class.flow_of(user, attributes), now)
@@ -209,6 +209,7 @@ class FlowControl:
             finally:
                 error = None
                 request.idle_since = time.monotonic()
+                # `lane` is None if no lane was free at first. The step then counts against the main lane.
                 pacing.charge(flow, lane or pacing.main, began, request.idle_since)
                 if pacing.waiting:
                     self._resume_next_step()
@@ -239,7 +240,7 @@ class FlowControl:
         if due is None:
             return
         now = time.monotonic()
-        if due - now < _TIMER_SECONDS:
+        if due - now < _TIMER_RESOLUTION_SECONDS:
             next_request = self.pacing.resume(now)
             _wake(next_request)
         else:

@@ -63,17 +63,18 @@ def matching_form(rules: Sequence[MatchRule], is_equivalent: bool, attributes: A
 
     The request's own form is preferred. `is_equivalent` is whether the matchPolicy is Equivalent.
     """
-    own = attributes.form
+    requested_form = attributes.form
     operation = attributes.operation
     subresource = attributes.subresource
     # All forms of a kind have the same plural name, so this filter holds for each of them.
     rules = [
         each
         for each in rules
-        if each.matches_operation(operation, own.plural, subresource) and each.matches_name(attributes.name)
+        if each.matches_operation(operation, requested_form.plural, subresource)
+        and each.matches_name(attributes.name)
     ]
-    if any(each.matches_form(own) for each in rules):
-        return own
+    if any(each.matches_form(requested_form) for each in rules):
+        return requested_form
     others = attributes.equivalent_forms if rules and is_equivalent else ()
     return next((form for each in rules for form in others if each.matches_form(form)), None)
 

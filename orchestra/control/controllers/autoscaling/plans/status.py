@@ -142,10 +142,10 @@ def _has_value_changed(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.Metr
         return True
     if before.HasField("averageUtilization") != after.HasField("averageUtilization"):
         return True
-    is_slight = abs(new_milli - old_milli) <= _NOISE.get(getattr(source, "name", ""), 0)
+    is_idle_noise = abs(new_milli - old_milli) <= _NOISE.get(getattr(source, "name", ""), 0)
     if not after.HasField("averageUtilization"):
         target = parse_quantity(getattr(source.target, field).string).milli()
-        return not is_slight and abs(new_milli - old_milli) > _NOISE_SHARE * max(target, abs(old_milli))
+        return not is_idle_noise and abs(new_milli - old_milli) > _NOISE_SHARE * max(target, abs(old_milli))
     # Utilization is usage divided by the pods' resource requests, and a change of the requests is not noise.
     # They are unchanged if utilization / usage is the same before and after. The two fractions are compared
     # by cross-multiplying, with a tolerance because utilization is a whole percentage.
@@ -153,7 +153,7 @@ def _has_value_changed(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.Metr
         abs(after.averageUtilization * old_milli - before.averageUtilization * new_milli)
         <= old_milli + new_milli
     )
-    is_slight = is_slight and are_requests_unchanged
-    scale = max(source.target.averageUtilization, before.averageUtilization)
-    moved = abs(after.averageUtilization - before.averageUtilization)
-    return not is_slight and moved > max(1, _NOISE_SHARE * scale)
+    is_idle_noise = is_idle_noise and are_requests_unchanged
+    base_utilization = max(source.target.averageUtilization, before.averageUtilization)
+    utilization_change = abs(after.averageUtilization - before.averageUtilization)
+    return not is_idle_noise and utilization_change > max(1, _NOISE_SHARE * base_utilization)
