@@ -50,7 +50,7 @@ def parse_rfc3339(text: str) -> tuple[int, int]:
     if found is None:
         raise ValueError(f'"{text[:64]}" is not a time: write it as 2026-01-31T12:00:00Z')
     year, month, day, hour, minute, second = map(int, found.groups()[:6])
-    zone = found[8]
+    fraction, zone = found.groups()[6:]
     try:
         moment = datetime(year, month, day, hour, minute, second, tzinfo=UTC)
         if zone != "Z":
@@ -63,7 +63,7 @@ def parse_rfc3339(text: str) -> tuple[int, int]:
     except (ValueError, OverflowError) as problem:
         raise ValueError(f'"{text[:64]}" is not a time: {problem}') from None
     since = moment - _EPOCH
-    return since.days * 86_400 + since.seconds, int((found[7] or "0").ljust(9, "0"))
+    return since.days * 86_400 + since.seconds, int((fraction or "0").ljust(9, "0"))
 
 
 @lru_cache(maxsize=4096)

@@ -104,7 +104,8 @@ async def build_entries(
 ) -> BuiltEntries:
     """Builds the entries that are called `name`. It also saves a profile for a forwarder or an owner's token.
 
-    `origin` is stored with the entries, so that `renewal.py` can build them again. Its fields are:
+    `masters` are the addresses of the masters to use. `origin` is stored with the entries, so that
+    `renewal.py` can build them again. Its fields are:
 
     - `direct`: the flag --direct, which makes the first master the server;
     - `masters`: the addresses that the user has given with --master, if any;
@@ -146,14 +147,14 @@ async def build_entries(
 
     if server:
         if is_owner:
-            # Saved only so that the next run finds the token. The file's name is derived from the token's id,
-            # which is not secret, so clusters with the same address get separate files.
+            # The profile is saved only so that the next run finds the token. Its file name is derived from
+            # the token's id, which is not secret, so clusters with the same address get separate files.
             save_profile(_profile_path([token_id(profile.token)])[0], profile)
         cluster = _cluster_entry(server, authorities, is_in_certificate=server == cluster_address)
         entries = Entries(name, cluster, _static_user(profile) if authorities else {}, origin=origin)
         return BuiltEntries(entries, shown_user, [_static_note(server, server == cluster_address)])
 
-    # The file's name is a checksum of this list. False stays in it only so that existing names remain valid.
+    # The profile's file name is a checksum of this list. False is in it only to keep existing names valid.
     path, checksum = _profile_path([name, user, sorted(masters), False])
     profile = _with_forwarder(profile, path, checksum, is_open=is_open)
     save_profile(path, profile)
@@ -239,8 +240,8 @@ def _cluster_entry(address: str, authorities: bytes, *, is_in_certificate: bool)
     cluster = {"server": f"https://{address}", "certificate-authority-data": _base64(authorities)}
     if is_in_certificate or address.startswith(f"{FORWARDER_ADDRESS}:"):
         return cluster
-    # The master's certificate may lack this address, if it is new or a router translates it. Every master's
-    # certificate has this fixed name.
+    # The master's certificate may lack this address, for example if the master is reached through NAT. Every
+    # master's certificate has the name CLUSTER_TLS_NAME.
     return {**cluster, "tls-server-name": CLUSTER_TLS_NAME}
 
 
@@ -279,10 +280,10 @@ def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool
     of an earlier profile at `path` are kept, because existing kubeconfigs and running clients rely on them.
     `checksum` determines where the search for a port starts.
     """
-    before = Profile([])
+    saved = Profile([])
     with contextlib.suppress(OrchestraError):
-        before = load_profile(path)
-    if is_open and not before.own_key:
+        saved = load_profile(path)
+    if is_open and not saved.own_key:
         from orchestra.security.pki.certificates import authority_certificate, issue_certificate
         from orchestra.security.pki.keys import new_key, public_key_of
 
@@ -292,12 +293,12 @@ def _with_forwarder(profile: Profile, path: str, checksum: int, *, is_open: bool
             name="forwarder", public_key=public_key_of(key), signer=signer, hosts=[FORWARDER_ADDRESS]
         )
         chain += authority_certificate(public_key_of(signer), signer)
-        before = before._replace(own_certificate=chain.decode(), own_key=key.decode())
+        saved = saved._replace(own_certificate=chain.decode(), own_key=key.decode())
     if is_open:
-        profile = profile._replace(own_certificate=before.own_certificate, own_key=before.own_key)
+        profile = profile._replace(own_certificate=saved.own_certificate, own_key=saved.own_key)
     taken = {each.port for each in saved_profiles().values()}
     others = (_PORTS[(checksum + step) % len(_PORTS)] for step in range(len(_PORTS)))
-    for port in (*filter(None, [before.port]), *(each for each in others if each not in taken)):
+    for port in (*filter(None, [saved.port]), *(each for each in others if each not in taken)):
         with contextlib.suppress(PortTaken):
             # This connects to the port, and raises PortTaken if anything but this profile's forwarder listens
             # there. Its result is not needed.

@@ -68,15 +68,15 @@ def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") ->
 
 async def _create_ingress(session: Session) -> int:
     options = session.options
-    changes = ChangePrinter(session)
+    printer = ChangePrinter(session)
     name = generated.one_name(session.arguments, subcommand="ingress")
     ingress = build_ingress(name, options.rule, options.default_backend)
     ingress.metadata.annotations.update(generated.annotations(options.annotation))
     if class_name := getattr(options, "class"):
         ingress.spec.ingressClassName = class_name
     # `create` sends the Ingress to the server and prints a line about it. `finish` prints the object for -o.
-    await changes.create(ingress)
-    changes.finish()
+    await printer.create(ingress)
+    printer.finish()
     return 0
 
 
@@ -86,7 +86,6 @@ INGRESS_COMMANDS = tuple(
         summary="Create an ingress.",
         usage="NAME --rule=HOST/PATH=SERVICE:PORT[,tls[=SECRET]] [options]",
         flags=(
-            # kubectl's flags --dry-run, --output, --show-managed-fields, --field-manager and --validate.
             DRY_RUN,
             OUTPUT,
             SHOW_MANAGED_FIELDS,

@@ -123,7 +123,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         for failure in found.failures:
             error_lines += format_error(failure)
         if error_lines:
-            # The command fails with these messages, but the successful updates are not undone.
+            # `Reported` makes the command fail with these messages. The successful updates are not undone.
             raise Reported(error_lines)
         return 0
 
@@ -162,7 +162,7 @@ async def _update_object(
     if kind.is_built_in:
         from orchestra.objects.validation.workload.scale_to_zero import scale_to_zero_warnings
 
-        # Unlike Kubernetes, Orchestra scales an idle workload to zero ("to sleep") if it has the annotation
+        # Unlike Kubernetes, Orchestra scales an idle workload to zero if it has the annotation
         # orchestra.dev/sleep-after. `scale_to_zero_warnings` finds misspellings of that key, and uses of it
         # that have no effect. Only warnings about the keys that this command changes are shown.
         for warning in scale_to_zero_warnings(updated):

@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from orchestra.client import Client
 
 
-async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: Sequence[str]) -> None:
-    """Prints the whole summary. `host_name_lines` has the URLs that Ingresses serve, ready to print."""
+async def print_state(client: "Client", cluster: LocalCluster, ingress_url_lines: Sequence[str]) -> None:
+    """Prints the whole summary. `ingress_url_lines` has the URLs that Ingresses serve, ready to print."""
     from orchestra.cli.printing.tables import TableOptions, TablePrinter
     from orchestra.objects.network.dns_service import is_served_by_nodes
 
@@ -57,9 +57,9 @@ async def print_state(client: "Client", cluster: LocalCluster, host_name_lines: 
     sign_in_code = (await client.create_session()).code
     link = sign_in_link(f"http://{first_server}/dashboard/", sign_in_code)
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ)
-    print("\n".join([*host_name_lines, f"to see it in a browser: {link}", *instructions]))
-    # The command needs --server if the current context or $ORCHESTRA_SERVER names a server, or if the port is
-    # not the default.
+    print("\n".join([*ingress_url_lines, f"to see it in a browser: {link}", *instructions]))
+    # Without --server, the command below would use the server of the current context or of $ORCHESTRA_SERVER,
+    # or else the default address.
     needs_server_flag = resolve_settings().is_server_configured or first_server != DEFAULT_SERVER
     flag = f" --server={first_server}" if needs_server_flag else ""
     print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
@@ -70,7 +70,8 @@ def _service_url_lines(
 ) -> Iterator[str]:
     """Yields a line with URLs for each port of a Service that this machine can reach.
 
-    `nodes` are the IP addresses of the nodes that serve its node ports.
+    `nodes` are the IP addresses of the nodes that answer on its node ports: all nodes, unless its
+    externalTrafficPolicy is Local.
     """
     name = service.metadata.name
     spec = service.spec

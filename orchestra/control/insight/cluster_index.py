@@ -80,7 +80,7 @@ SortKey = tuple[bool, bool, ObjectName]
 
 
 class EntryList:
-    """The entries of one list of the overview. `evaluate` returns an entry's health, or None to unlist it."""
+    """One list of the overview. `evaluate` returns an entry's health, or None if it is not to be listed."""
 
     def __init__(self, evaluate: Callable[[ObjectName, IndexEntry], Health | None]) -> None:
         self.by_name: dict[ObjectName, IndexEntry] = {}
@@ -115,7 +115,7 @@ class EntryList:
         changed, self.changed = self.changed, set()
         for name in changed:
             # Lets other tasks run if this event loop iteration has used up its time budget. `for_response`
-            # charges the budget for API responses, which is separate from the controllers' budget.
+            # selects the budget of API responses, so that the overview does not wait behind busy controllers.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -188,8 +188,8 @@ class ClusterIndex:
             kinds.POD: self._pod_changed,
             kinds.PERSISTENT_VOLUME_CLAIM: self._claim_changed,
             kinds.PERSISTENT_VOLUME: self._volume_changed,
-            kinds.SERVICE: self._route_changed,
-            kinds.INGRESS: self._route_changed,
+            kinds.SERVICE: self._service_or_ingress_changed,
+            kinds.INGRESS: self._service_or_ingress_changed,
         }
         for kind, handler in handlers.items():
             await self.informers.of(kind).synced.wait()
@@ -314,7 +314,7 @@ class ClusterIndex:
         self.claims.touch(ObjectName(claim.namespace, claim.name, kinds.PERSISTENT_VOLUME_CLAIM.kind))
         self.machines_version += 1
 
-    def _route_changed(self, obj: ApiObject, old: object, new: object) -> None:
+    def _service_or_ingress_changed(self, obj: ApiObject, old: object, new: object) -> None:
         self.invalidate_addresses(obj.metadata.namespace)
 
     def invalidate_addresses(self, namespace: str) -> None:
@@ -333,6 +333,7 @@ class ClusterIndex:
             if parent_workload(obj) is not None:
                 # It is shown as a part of its Deployment or CronJob.
                 return None
+            # Among the built-in workloads, only a CronJob has Jobs.
             jobs = self.informers.of(kinds.JOB).by_index(BY_CONTROLLER, obj.metadata.uid)
             return health.of_workload(obj, entry.counts, jobs)
         if not entry.pods:

@@ -31,8 +31,7 @@ from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
 
-# The limit on the total length of one object's expressions. Large real-world policies use about a tenth of
-# it.
+# The limit on the total length of one object's expressions. Large real-world policies use about 10 %.
 CHARACTERS_MAX: Final = 256 << 10
 # The limit on their regular expressions' total RE2 instructions. A typical pattern has fewer than a hundred.
 INSTRUCTIONS_MAX: Final = 2_000_000
@@ -75,15 +74,15 @@ class ExpressionTexts(NamedTuple):
         return max(sum(len(text) + _OVERHEAD_CHARACTERS for text in texts), _SIZE_MIN)
 
 
-def conditions_source(conditions: "Sequence[admissionregistration.MatchCondition]") -> ExpressionTexts:
+def condition_texts(conditions: "Sequence[admissionregistration.MatchCondition]") -> ExpressionTexts:
     """Returns the expression texts of a webhook's `matchConditions`."""
     return ExpressionTexts(tuple(each.expression for each in conditions))
 
 
-def policy_source(spec: "admissionregistration.ValidatingAdmissionPolicySpec") -> ExpressionTexts:
+def policy_texts(spec: "admissionregistration.ValidatingAdmissionPolicySpec") -> ExpressionTexts:
     """Returns the expression texts of a policy's spec."""
     return ExpressionTexts(
-        conditions_source(spec.matchConditions).conditions,
+        condition_texts(spec.matchConditions).conditions,
         spec.HasField("paramKind"),
         tuple((each.name, each.expression) for each in spec.variables),
         tuple(each.expression for each in spec.validations),
@@ -142,13 +141,14 @@ def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
     """Compiles a policy or a webhook configuration, within the limits for one object.
 
     The result's keys are the indexes of the webhooks that have conditions. For a policy, the only key is 0.
-    Raises: ExpressionsTooLarge, or TooSlowForInline if the caller must retry in a thread.
+    Raises: ExpressionsTooLarge. TooSlowForInline if it runs on the event loop ("inline") and would block it
+    for too long; the caller must then retry in a thread.
     """
     if hasattr(obj, "webhooks"):
         hooks = enumerate(each.matchConditions for each in obj.webhooks)
-        sources = {index: conditions_source(conditions) for index, conditions in hooks if conditions}
+        sources = {index: condition_texts(conditions) for index, conditions in hooks if conditions}
     else:
-        sources = {0: policy_source(obj.spec)}
+        sources = {0: policy_texts(obj.spec)}
     if sum(each.size for each in sources.values()) > CHARACTERS_MAX:
         raise ExpressionsTooLarge(f"its expressions may have at most {CHARACTERS_MAX} characters together")
     spent = 0
@@ -157,8 +157,8 @@ def compile_all(obj: Any) -> dict[int, AdmissionPrograms]:
         """Counts the RE2 instructions of each regular expression that is compiled."""
         nonlocal spent
         spent = spent + instructions
-        # Do not block the event loop for long. QUICK_COST is the CEL cost that takes about ten milliseconds,
-        # and one instruction counts as one unit of cost.
+        # CEL measures work in units of "cost". Compiling one instruction counts as one unit, and QUICK_COST
+        # units take about ten milliseconds.
         is_on_event_loop = IS_INLINE.get()
         if spent > QUICK_COST and is_on_event_loop:
             raise TooSlowForInline
@@ -181,6 +181,7 @@ def compile_variables(
     """
     fields: dict[str, CelType] = {}
     if variables:
+        # The type refers to `fields`, so it also gets the entries that the loop adds.
         declarations["variables"] = variables_type(fields)
     for name, text in variables:
         expression = compile_one(text, declarations | AUTHORIZER_VARIABLES)

@@ -17,7 +17,7 @@ from typing import Any, Final, cast
 from orchestra.objects.cel import DYN, CelType, type_of_schema
 from orchestra.objects.codec.json_schema import schema_to_json
 from orchestra.objects.codec.schema import Field, Shape, schema_of
-from orchestra.objects.expressions.compiling import compile_one, compile_variables, policy_source
+from orchestra.objects.expressions.compiling import compile_one, compile_variables, policy_texts
 from orchestra.objects.expressions.variables import AUTHORIZER_VARIABLES, declare_variables
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
@@ -70,7 +70,7 @@ def type_check(
 ) -> admission.TypeChecking:
     """Returns the type warnings for a policy's validations. This is slow if the schemas are large."""
     # The texts of the policy's expressions. `messages` has the messageExpression of each validation.
-    source = policy_source(spec)
+    source = policy_texts(spec)
     params_type = DYN if source.has_params else None
     if params is not None:
         params_type = _type_of(params)

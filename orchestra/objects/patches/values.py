@@ -11,8 +11,8 @@ PATCH_BYTES_MAX: Final = 3 * 1024 * 1024
 DEPTH_MAX: Final = 64
 
 
-def load_patch(data: bytes, repeated: list[TreePath] | None = None) -> Any:
-    """Parses a patch. For each duplicate key in a JSON object, it appends the key's path to `repeated`.
+def load_patch(data: bytes, duplicate_paths: list[TreePath] | None = None) -> Any:
+    """Parses a patch, and appends the paths of duplicate keys in its JSON objects to `duplicate_paths`.
 
     Raises: TooLarge beyond PATCH_BYTES_MAX. BadRequest if the patch is not JSON, or exceeds the parser's
     limits on the nesting depth and on the total number of JSON values.
@@ -20,8 +20,8 @@ def load_patch(data: bytes, repeated: list[TreePath] | None = None) -> Any:
     if len(data) > PATCH_BYTES_MAX:
         raise TooLarge(f"the patch has {len(data)} bytes; at most {PATCH_BYTES_MAX} are accepted")
     patch, paths = load_json(data, subject="the patch")
-    if repeated is not None:
-        repeated += paths
+    if duplicate_paths is not None:
+        duplicate_paths += paths
     return patch
 
 

@@ -5,9 +5,9 @@ so a rule must allow the API server's own port. In Kubernetes this is 443 at clo
 elsewhere, so Helm charts allow those two ports. We therefore let a rule that allows either of them at a
 master's address also allow that master's real port.
 
-The leading master (the one that runs the controllers) adds such rules to a policy before it converts the
-policy to the form that the nodes enforce. `verdicts.py`, which computes whether the policies allow a given
-connection, must be kept consistent with this.
+The leading master (the one that runs the controllers) adds such rules to a copy of each policy, from which it
+computes what the nodes enforce. `verdicts.py`, which computes whether the policies allow a given connection,
+must make the same exception for the masters' ports.
 """
 
 from collections.abc import Collection

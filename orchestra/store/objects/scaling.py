@@ -91,11 +91,11 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
     if kind.is_built_in:
         obj.spec.replicas = scale.spec.replicas
         # Orchestra can scale an idle workload to zero. It saves the replica count in the annotation ASLEEP,
-        # and restores that count at the next connection to the workload.
-        is_asleep_and_scaled_to_zero = waking_replicas(obj) > 0
-        if is_asleep_and_scaled_to_zero:
-            # The user wants it to stay at zero. STAYS_DOWN is a marker that is never stored: when the API
-            # server sees it in an update, it deletes the annotation.
+        # and restores that count at the next connection to the workload. `waking_replicas` returns the saved
+        # count if `spec.replicas` is 0, and otherwise 0.
+        if waking_replicas(obj) > 0:
+            # The user has asked for zero replicas, so a connection must not restore the count. The value
+            # STAYS_DOWN makes a later step of this request delete the annotation before the object is stored.
             obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET_REPLICAS:

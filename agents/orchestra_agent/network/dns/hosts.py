@@ -57,8 +57,8 @@ class HostIndex:
         # Whether the next two dictionaries have been built. From then on they cover every Service.
         self._has_reverse_index = False
         # Maps an address to its (Service, host name) pairs. The host name is b"" for a cluster IP.
-        self._owners: dict[bytes, list[tuple[ServiceKey, bytes]]] = {}
-        # The inverse of `_owners`, used to remove a Service's entries when it changes.
+        self._names_by_address: dict[bytes, list[tuple[ServiceKey, bytes]]] = {}
+        # The addresses under which each Service is listed there, used to remove its entries when it changes.
         self._addresses_by_service: dict[ServiceKey, tuple[bytes, ...]] = {}
 
     def hosts_of(self, key: ServiceKey) -> dict[bytes, ServiceHost]:
@@ -82,7 +82,7 @@ class HostIndex:
             self._has_reverse_index = True
             for key in self._catalog.service_keys():
                 self._index(key)
-        return self._owners.get(address, [])
+        return self._names_by_address.get(address, [])
 
     def service_changed(self, key: ServiceKey) -> tuple[bytes, ...]:
         """Updates the indexes for a changed Service. Returns the addresses whose `owners` may differ now."""
@@ -91,8 +91,8 @@ class HostIndex:
             return ()
         before = self._addresses_by_service.pop(key, ())
         for address in before:
-            if others := [owner for owner in self._owners.pop(address, ()) if owner[0] != key]:
-                self._owners[address] = others
+            if others := [owner for owner in self._names_by_address.pop(address, ()) if owner[0] != key]:
+                self._names_by_address[address] = others
         self._index(key)
         return before + self._addresses_by_service.get(key, ())
 
@@ -108,7 +108,7 @@ class HostIndex:
         else:
             entries = [(address, b"") for address in cluster_ips(service)]
         for address, name in entries:
-            self._owners.setdefault(address, []).append((key, name))
+            self._names_by_address.setdefault(address, []).append((key, name))
         self._addresses_by_service[key] = tuple(address for address, _ in entries)
 
     def _read_slices(self, key: ServiceKey, *, with_unready: bool) -> dict[bytes, ServiceHost]:
@@ -116,6 +116,7 @@ class HostIndex:
         for slice_ in self._catalog.slices(key):
             ports = tuple((port.name, port.protocol, port.port) for port in slice_.ports)
             for endpoint in slice_.endpoints:
+                # As in kube-proxy, only the first address of an endpoint is used.
                 addresses = tuple(pack_addresses(endpoint.addresses[:1]))
                 if not addresses or not (is_ready(endpoint) or with_unready):
                     continue

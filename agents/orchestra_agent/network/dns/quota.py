@@ -1,8 +1,8 @@
 """Limits how much of the cluster DNS server's capacity one client can use, so that no pod starves the others.
 
 The server has three quotas. One limits TCP connections. One limits the clients' queries that wait for an
-answer from an upstream resolver. The third limits the queries that the server sends upstream, where one
-serves all clients that ask the same question. A client is identified by its IP address.
+answer from an upstream resolver. The third limits the queries that the server sends upstream. Those can be
+fewer, since identical questions share one upstream query. A client is identified by its IP address.
 """
 
 

@@ -16,7 +16,8 @@ ETHER_TYPE = 0x88B5
 
 # The header has the magic number (which includes the version), `sender` (the node agent's random id),
 # `silence`, and the number of blocks. `silence` is the time since the sender's network interface last
-# received any packet, in advertisement intervals. A high value suggests that the sender was cut off.
+# received any packet, in advertisement intervals. If two nodes hold one address, the one with the longer
+# silence gives it up, because it was probably cut off from the network.
 # Each block that follows has the length of its prefix in bytes, the prefix, and a bitmap. The bitmap is a
 # big-endian number, whose bit N stands for the address whose last byte is N.
 _HEADER: Final = struct.Struct("!4sQHB")

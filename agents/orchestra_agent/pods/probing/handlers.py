@@ -2,9 +2,11 @@
 
 `probes.py` calls it for probes, and `pods/containers/runner.py` for hooks. Most messages copy the kubelet's.
 
-Unlike in Kubernetes, a program may listen on another port than its declared containerPort. If pods share the
-node's network, the node agent may pick a free port and pass it to the program in a variable such as PORT.
-Handlers connect to that port. A `HostPort` has the declared `container_port`, the `host_port` on which the
+Unlike in Kubernetes, a program may listen on another port than its declared containerPort. On a node without
+a pod network, all pods use the node's IP address, even without `hostNetwork`. The node agent may then pick a
+free port and pass it to the program in a variable such as PORT. Handlers connect to that port.
+
+A `HostPort` is not Kubernetes' hostPort. It has the declared `container_port`, the `host_port` on which the
 program really listens, and in `host` the IP address on which it listens, or "".
 """
 
@@ -43,7 +45,7 @@ class HandlerRunner:
     """Runs the probes and hooks of one container.
 
     container: the container runtime's name for it.
-    address: the pod's IP address, which is the node's if the pod shares the node's network.
+    address: the pod's IP address, or the node's if the pod has none of its own.
     ports: the container's declared ports.
     """
 
@@ -89,9 +91,9 @@ class HandlerRunner:
                 check = self._probe_grpc(handler.grpc, timeout_s)
                 address, _ = self.address_of(host="", handler_port=intstr.of(handler.grpc.port))
                 if netns.pod_network.is_internal_address(address):
-                    # The node agent runs without root, and can reach this address only from inside a separate
-                    # network namespace. gRPC opens its own sockets, so run the whole check in that namespace,
-                    # in a thread with its own event loop.
+                    # This is a pod's address, and the node agent runs without root, so it keeps the pod
+                    # network in a separate network namespace. gRPC opens its own sockets, so run the whole
+                    # check in that namespace, in a thread with its own event loop.
                     run_in_namespace = netns.in_pod_network(asyncio.run)
                     return await asyncio.to_thread(run_in_namespace, check)
                 return await check
@@ -126,8 +128,7 @@ class HandlerRunner:
 
     async def _execute(self, command: Sequence[str], timeout_s: float) -> ExecResult:
         try:
-            # The runtime has to kill the command at the timeout, so its timeout is slightly shorter than
-            # ours.
+            # The runtime gets a slightly shorter timeout, so that it kills the command before ours expires.
             return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98)
         except RuntimeFailure as error:
             # The runtime could not start the command, as when the program does not exist.

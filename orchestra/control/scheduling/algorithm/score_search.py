@@ -3,10 +3,10 @@
 Each node has a number, which is its bit in a bitmask (NodeSet), and a `NodeView`, the scheduler's record of
 it. `Candidates` has the pod, the `nodes` that have passed the filters, and a `view` of the whole cluster.
 
-Each score plugin divides the candidate nodes into a few sets of equal score, as bitmasks (NodeSet). Sorted by
-descending score, these sets are the plugin's "ranking". All nodes in an intersection of one set from each
-ranking have the same total. A branch-and-bound search tries these intersections, the highest scores first,
-and prunes those that cannot beat the best total so far.
+Each score plugin divides the candidate nodes into a few sets of equal score. Sorted by descending score,
+these sets are the plugin's "ranking". All nodes in an intersection of one set from each ranking have the same
+total. A branch-and-bound search tries these intersections, the highest scores first, and prunes those that
+cannot beat the best total so far. At depth N, it chooses a set from the ranking with index N.
 
 Whether a node has "room" (free resources and host ports) is checked last, only for nodes that would win.
 """

@@ -1,8 +1,8 @@
 """The state that the scheduler decides on: the nodes, and the pods that use their resources.
 
 This corresponds to kube-scheduler's cache of NodeInfos. The scheduler keeps one ClusterView current from its
-informers, and plugins read it. The rebalancer (like Kubernetes' descheduler), the node autoscaler and the
-command `orchestra why` build their own.
+informers, and plugins read it. Other components that simulate scheduling, such as the node autoscaler, build
+their own.
 
 A pod is represented by its "shape" (PodShape): the fields that affect scheduling. A pod is "placed" if it is
 bound to a node or assumed on one. An "owner" is the uid of a pod's controller.
@@ -47,7 +47,7 @@ class ClusterView:
         # Increases with every change that may affect the result of a filter.
         self.version = 0
         # The scheduler prefers nodes on which no pod of the same owner has failed recently. By owner, then
-        # node name, this has the monotonic time in ns at which the latest failure stops counting.
+        # node name: the monotonic time in ns until which the owner's pods should avoid that node.
         self.failures: dict[str, dict[str, int]] = {}
         # A heap of (until_ns, node name, owner). It may have entries that a later failure has superseded.
         self._failure_expiries: list[tuple[int, str, str]] = []
@@ -76,9 +76,8 @@ class ClusterView:
         if changes_domains:
             self.topology.domains_changed()
         elif view.taints != taints:
-            # Topology spread may count pods on only some nodes, such as those whose taints a pod tolerates.
-            # These "partial counters" are cached for each such set of nodes. New taints change the sets, so
-            # the cached counters are dropped rather than kept up to date for sets that are no longer used.
+            # A "partial counter" caches the pod counts for a subset of the nodes, such as those whose taints
+            # a pod tolerates. New taints may change that subset, and the old counter would stay unused.
             self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, sign=1)

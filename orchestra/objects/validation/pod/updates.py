@@ -45,6 +45,7 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
     if old.spec.nodeName and new.spec.nodeName != old.spec.nodeName:
         errors.immutable("spec.nodeName", new.spec.nodeName)
     elif new.spec.nodeName != old.spec.nodeName:
+        # Assigning a node by an update, instead of a Binding, is by default only a warning over gRPC.
         _forbid_change(errors.lenient, "spec.nodeName")
     _copy_scalar(reverted, old.spec, "nodeName")
     _validate_deadline(errors, new.spec, old.spec)
@@ -107,14 +108,15 @@ def _revert_node_selection(errors: FieldErrors, reverted: core.PodSpec, old: cor
 
 
 def _validate_fencing_annotation(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
-    """Forbids changing the annotation orchestra.dev/at-most-one on a fenced pod of a StatefulSet.
+    """Forbids changing the annotation orchestra.dev/at-most-one on a StatefulSet's pod that has fencing on.
 
-    Fencing is an Orchestra feature that this annotation turns on: if the pod's node is unreachable, the pod
-    is not replaced while it may still be running there. The node reads the annotation only when the pod
-    starts, and the control plane must act on the same value. Only a StatefulSet's pods have POD_NAME_LABEL.
+    Fencing is an Orchestra feature: if the pod's node is unreachable, the pod is not replaced while it may
+    still be running there. `is_fenced` says whether the annotation currently demands that. The node reads the
+    annotation only when the pod starts, and the control plane must act on the same value.
     """
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
-    if is_changed and is_fenced(old) and POD_NAME_LABEL in old.metadata.labels:
+    is_of_stateful_set = POD_NAME_LABEL in old.metadata.labels
+    if is_changed and is_fenced(old) and is_of_stateful_set:
         errors.forbidden(f"metadata.annotations[{AT_MOST_ONE}]", "change it in the StatefulSet's template")
 
 
@@ -157,8 +159,8 @@ def _revert_images(errors: FieldErrors, reverted: core.PodSpec, old: core.PodSpe
                 if old_container.HasField("image"):
                     container.image = old_container.image
                 elif not old_container.HasField("imagePullPolicy"):
-                    # In Orchestra a container may have no image. If this update sets one, defaulting has also
-                    # set imagePullPolicy, which must not count as a forbidden change.
+                    # In Orchestra, a container without an image runs a program of the node. If this update
+                    # adds an image, defaulting has also set imagePullPolicy, which is not the user's change.
                     container.ClearField("imagePullPolicy")
 
 

@@ -4,8 +4,8 @@
 context variable `CALLER`. The `Gate` is the access control of the master (control plane server), and provides
 its authorizer, limits and audit log. The `EncryptedStore` is the key-value store beneath the `ObjectStore`.
 
-A right is one verb on one resource, expressed as `Attributes`. A user `is_superuser` if it is in the group
-system:masters. Its `node` is the node's name if the user is a node's agent (its kubelet), and otherwise "".
+A right is one verb on one resource, expressed as `Attributes`. `User.is_superuser` means membership in the
+group system:masters. `User.node` is the node's name for a node's agent (its kubelet), and otherwise "".
 
 A plugin's class attributes, or its method `wants`, select the writes that it sees. `mutate` runs in the
 mutating phase of admission, and `admit` in the validating phase. `request.run_pure_step` runs a function
@@ -78,7 +78,7 @@ _TIME_SLICE_SECONDS: Final = 0.002
 
 
 def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]:
-    """Returns the plugins that the API's ObjectStore runs after the built-in ones, in their order."""
+    """Returns the admission plugins that depend on the caller, in the order in which they run."""
     return (
         AuditedObject(gate, store),
         NodeRestriction(gate, store),
@@ -95,7 +95,7 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
 
 
 def calling_author(gate: Gate, store: EncryptedStore) -> Author:
-    """Returns the caller of the current call, as webhooks and admission policies see it."""
+    """Returns the caller of the current API request, as webhooks and admission policies see it."""
     caller = CALLER.get()
 
     def annotate(key: str, value: str, quoted_kind: Kind | None) -> None:
@@ -105,7 +105,7 @@ def calling_author(gate: Gate, store: EncryptedStore) -> Author:
             caller.add_audit_annotation(key, value)
 
     user = caller.user
-    # `seconds_left` returns the time until the call's deadline.
+    # `seconds_left` returns the time until the request's deadline.
     return Author(user.name, user.groups, user.uid, user.extras, annotate, caller.seconds_left)
 
 
@@ -126,7 +126,7 @@ class _CallerPlugin(Plugin[Any]):
 
 
 class AuditedObject(_CallerPlugin):
-    """Adds the written object to the audit record at the level `request`, unless its kind is encrypted.
+    """Adds the written object to the audit record at the audit level Request, unless its kind is encrypted.
 
     Status updates are left out, except those of a CertificateSigningRequest.
     """
@@ -165,6 +165,7 @@ class NodeRestriction(_CallerPlugin):
         if request.kind is POD and request.operation is CREATE:
             nodes = self._gate.authorizer.cache(NODE)
             await self._gate.authorizer.catch_up()
+            # The namespace is "" for a cluster-scoped object.
             owner = nodes.get("", node)
             if owner is None:
                 raise not_found(NODE.resource, node)
@@ -192,7 +193,7 @@ class RightToCreate(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
-        # `view` has the API group and resource that the request uses. They may differ from the stored kind's.
+        # `view` is the resource in the API group and version of the request, or None for the stored version.
         requested = request.write_options.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
@@ -272,7 +273,7 @@ class NoEscalation(_CallerPlugin):
         # The cache that `role_of` reads is current, because `allows` calls `catch_up` before it denies.
         role = self._gate.authorizer.role_of(new)
         if role is None and request.dry_run:
-            # A dry run of several manifests stores none of them, and the role may be one. So Orchestra's
+            # The role may be in an earlier manifest of the same dry run, and so was never stored. Orchestra's
             # client sends the earlier manifests along with the request, and `planned_object` searches those.
             role = request.write_options.planned_object(
                 roles, new.metadata.namespace if roles.namespaced else "", name

@@ -84,7 +84,7 @@ class EtcdCompactor:
         backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=self._store.rng)
         while True:
             try:
-                await self._follow(backoff)
+                await self._watch_and_compact(backoff)
             except Compacted:
                 # The revision that the watch needed next is gone. Start a new watch after the back-off.
                 log.info("another client has compacted etcd")
@@ -92,7 +92,7 @@ class EtcdCompactor:
                 log.info("cannot watch etcd, retrying", why=error)
             await asyncio.sleep(backoff.next_ms() / 1000)
 
-    async def _follow(self, backoff: Backoff) -> None:
+    async def _watch_and_compact(self, backoff: Backoff) -> None:
         await self._compact()
         # In etcd's API, this range means all keys.
         with self._store.watch(b"\0", b"\0") as watch:
@@ -111,6 +111,7 @@ class EtcdCompactor:
         except Compacted as error:
             self._planner.compacted(error.compact_revision)
         except FutureRevision as error:
+            # The revision is still recorded as compacted below, so that it is not tried again.
             log.warning("etcd has an older revision than it had before", why=error)
         except StoreUnavailable as error:
             log.info("cannot compact etcd's history, retrying", why=error)

@@ -20,7 +20,7 @@ _STALE: Final = (
     "etcdserver: revision of auth store is old",
 )
 _NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
-# With this gRPC metadata, an etcd member without a Raft leader fails the call instead of leaving it open.
+# With this gRPC metadata, an etcd member without a Raft leader fails the call instead of letting it hang.
 _NEEDS_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
 
@@ -31,7 +31,6 @@ class EtcdLogin:
     """
 
     def __init__(self, access: EtcdAccess) -> None:
-        # The credentials for the etcd cluster.
         self._access = access
         self._token: Metadata = ()
         # Whether the next call must log in first.

@@ -27,7 +27,7 @@ from orchestra.objects.expressions.compiling import (
     AdmissionPrograms,
     ExpressionTexts,
     compile_cached,
-    conditions_source,
+    condition_texts,
 )
 from orchestra.objects.expressions.evaluating import Evaluation, InlineBudgetExceeded
 from orchestra.objects.generic.documents import document_of
@@ -52,7 +52,7 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     Returns whether they hold, or the text of an error, to which the failure policy applies.
     Raises: ApiError if the objects cannot be converted.
     """
-    texts = conditions_source(conditions)
+    texts = condition_texts(conditions)
     # Get the snapshot's cache. `memoized` creates it with the given function at the first call.
     programs_by_texts = attributes.snapshot.memoized(_new_program_cache)
     if texts not in programs_by_texts:

@@ -85,7 +85,7 @@ def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
     In a JSON patch, each unknown field of an operation gets a message too. Raises: BadRequest.
     """
     duplicate_paths: list[Path] = []
-    body = load_patch(patch, repeated=duplicate_paths)
+    body = load_patch(patch, duplicate_paths)
     try:
         if b"\\u" in patch:
             # A lone surrogate has no UTF-8 form: it can neither be stored nor sent in an error.

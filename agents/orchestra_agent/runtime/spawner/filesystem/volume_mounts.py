@@ -1,4 +1,4 @@
-"""Mounts volumes in a container's root, between fork and exec, in its own mount namespace.
+"""Mounts volumes in a container's root filesystem, between fork and exec, in its own mount namespace.
 
 It runs after `pivot_root(".", ".")`. Paths already resolve in the container's root then. But that call leaves
 the old root (the node's files) mounted on top of `/`, and the caller unmounts it only afterwards.
@@ -8,10 +8,11 @@ container's writable layer. Unlike Kubernetes, Orchestra can also run a containe
 of the node's files. There the directory that needs the new mount point may be read-only. It is then
 "mirrored": covered with a writable tmpfs, into which its entries are bind-mounted (symlinks are copied).
 
-A `MountSpec` mounts the path `source` at `target`. The source is the volume's directory, `volume`, or a path
-in it. `in_image` is false for a container without an image. `follows_host` is mountPropagation
-HostToContainer, and `is_bidirectional` is Bidirectional. `is_recursive` means that `read_only` also applies
-to the mounts below the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC. Its `kind` is one of:
+A `MountSpec` mounts the path `source` at `target`. `volume` is the volume's directory, and `source` is that
+directory or a subPath of it. `in_image` is false for a container without an image. `follows_host` is
+mountPropagation HostToContainer, and `is_bidirectional` is Bidirectional. `is_recursive` means that
+`read_only` also applies to the mounts below the source. `flags` may have MS_NOSUID, MS_NODEV and MS_NOEXEC.
+`kind` is the type of the volume:
 
 - "node" for a hostPath, and "remote" for an NFS export or a block device that is mounted for the pod;
 - "disk" and "memory" for an emptyDir;
@@ -68,7 +69,7 @@ class _MountedVolume:
         """Whether this volume is read-only, but may be made writable briefly to create a mount point.
 
         That is allowed for the pod's temporary volumes, such as an emptyDir or a whole ConfigMap, and for a
-        volume at /dev in an image.
+        volume at /dev if the container has an image.
         """
         mount = self.mount
         is_written_by_agent = mount.kind in _WRITTEN_BY_AGENT and mount.source == mount.volume

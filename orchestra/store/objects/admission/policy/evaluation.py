@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound, TooLarge, Violation
-from orchestra.objects.expressions.compiling import policy_source
+from orchestra.objects.expressions.compiling import policy_texts
 from orchestra.objects.expressions.evaluating import Evaluation, PolicyFailure, PolicyVerdict
 from orchestra.objects.generic.documents import document_of
 from orchestra.objects.kinds import (
@@ -96,8 +96,8 @@ class PolicyReview:
             except _Misconfigured as error:
                 self._fail(policy, binding, f"failed to configure binding: {error}")
                 continue
-            # `policy_source` collects the texts of the CEL expressions. They are compiled at their first use.
-            policy.programs = policy.programs or await compile_programs(policy_source(policy.spec))
+            # `policy_texts` collects the texts of the CEL expressions. They are compiled at their first use.
+            policy.programs = policy.programs or await compile_programs(policy_texts(policy.spec))
             for each in parameters:
                 # The CEL variable `params` is the object as the REST API would serve it in JSON.
                 params = None if params_form is None or each is None else document_of(params_form, each)
