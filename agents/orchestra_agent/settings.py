@@ -34,11 +34,11 @@ class AgentSettings:
     # The value of --join, with which the node requests its certificate: a token, and the public key of the
     # cluster's certificate authority.
     join: JoinString | None = None
-    # Whether a node without `join` requests its certificate without a token. It does so only if all `masters`
-    # are loopback addresses.
+    # Whether a node without `join` requests its certificate without a token, from a master on its own
+    # machine. This has an effect only if all `masters` are loopback addresses.
     joins_locally: bool = False
-    # Orchestra can assign a free port to a container that shares the node's network. It picks the port from
-    # this range, which has to be outside the kernel's ephemeral range.
+    # On a node where pods get no IP addresses of their own, the agent maps each containerPort to a free port
+    # of the node. It picks the port from this range, which has to be outside the kernel's ephemeral range.
     port_range: tuple[int, int] = PORT_RANGE_DEFAULT
     # Whether SIGTERM and SIGINT stop the pods too. Otherwise the pods keep running, and the next agent with
     # this data directory takes them over.
@@ -67,7 +67,8 @@ class AgentSettings:
     # Log rotation for each container: five files of 10 MiB.
     log_bytes_max: int = 10 << 20
     log_files_max: int = 5
-    # Where log shippers find containers' logs. None keeps the logs in the pods' directories.
+    # The directory for container logs, such as /var/log, where collectors such as Fluent Bit look for them.
+    # None keeps the logs in the pods' directories.
     node_log_dir: Path | None = None
     # HOST:PORT at which to serve Prometheus metrics. With "", the code for metrics is not even imported.
     metrics_listen: str = ""
@@ -80,10 +81,9 @@ class AgentSettings:
     # How long a pressure condition stays on the Node after its cause has ended.
     pressure_transition_seconds: float = 300.0
     # The flag --network: `auto` (route directly between nodes where that works), `vxlan` (always tunnel
-    # between nodes) or `host` (pods share the node's network).
+    # between nodes) or `host` (pods get no IP addresses of their own, and use the node's).
     network: str = "auto"
-    # The command that reboots the machine when the masters request it. If it is empty, the agent never
-    # reboots.
+    # The command that reboots the machine when the masters request it. Empty means never to reboot.
     reboot_command: Sequence[str] = ()
     # If true, no images are pulled, and containers run the machine's own programs.
     ignores_images: bool = False

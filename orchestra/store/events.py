@@ -1,8 +1,9 @@
 """Records Kubernetes Events for the control plane's components, like client-go's event recorder.
 
 `record` never blocks or raises; a background task writes Events in batches. An event that repeats within
-WINDOW_SECONDS increments the count of the Event that exists. Source: client-go's
-tools/record/events_cache.go.
+WINDOW_SECONDS increments the count of the Event that exists.
+
+Source: client-go's tools/record/events_cache.go.
 """
 
 import asyncio
@@ -148,13 +149,14 @@ class EventRecorder:
         self._rng: random.Random = objects.rng
         # The timestamp in the name of the newest Event. It increases strictly, even if the clock does not.
         self._last_name_ns = 0
-        # Both are in least-recently-used order. The buckets' keys are built in `_record`.
+        # Both are in least-recently-used order. `_buckets` has the rate limits of objects and of groups.
         self._recent: OrderedDict[_Identity, _Recorded] = OrderedDict()
         self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
         self._routine_bucket = _Bucket(ROUTINE_BURST, objects.clock.monotonic_ns())
         # By namespace and name, so that an event that repeats while it is queued is written only once.
         self._queue: OrderedDict[tuple[str, str], core.Event] = OrderedDict()
         self._wake = asyncio.Event()
+        # Set while no event is queued or being written.
         self._idle = asyncio.Event()
         self._idle.set()
         # By the name of a field of RecorderStatus.

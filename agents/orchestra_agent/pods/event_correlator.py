@@ -61,9 +61,8 @@ class EventCorrelator:
         copy = core.Event()
         copy.CopyFrom(cached)
         if event.times > 1:
-            # The caller reports that the event has happened `times` times. That number is sent in
-            # `series.count`, because the control plane ignores `count`: it keeps its own total, to which it
-            # adds `series.count`, or 1 if that is unset.
+            # This one call reports `times` new occurrences. The control plane ignores `count` and keeps its
+            # own total, to which it adds `series.count`, or 1 if that is unset.
             copy.series.count = min(event.times, _COUNT_MAX)
         return copy
 

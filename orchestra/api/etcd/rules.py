@@ -45,7 +45,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 
 _RequestT = TypeVar("_RequestT", bound=Message)
 
-# The RBAC resource of all keys that are not reserved.
+# The RBAC resource of all keys outside /registry/ and /orchestra/.
 KEYS_RESOURCE: Final = "keys"
 # b"/registry/"
 OBJECT_PREFIX: Final = REGISTRY.encode()
@@ -209,7 +209,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Txn": _decoding_rule(pb.TxnRequest, _txn_rule),
         "Compact": _ADMIN_RULE,
     },
-    # Each watch of the stream is checked when it is created.
+    # One stream can create many watches, so `watch.py` checks the right for each when it is created.
     "etcdserverpb.Watch": {"Watch": any_user},
     # These are etcd's leases, not Lease objects. The handlers that revoke a lease or list its keys also check
     # the rights to those keys.

@@ -3,6 +3,7 @@
 A kubeconfig names one server, but a cluster may have several masters (control plane servers). `entries.py`
 chooses that server. It prefers an address that all masters share, such as a virtual IP. Without one, it takes
 the address of the only master, or, if there are several, that of `forwarder.py`: a TCP proxy on the user's
-own computer, which connects to a working master. The kubeconfig then names `plugin.py` as its exec credential
-plugin. Clients run that before they connect, so it can start the forwarder if none is running.
+own computer, which connects to a working master. A kubeconfig that names the forwarder also has `plugin.py`
+as its exec credential plugin. Clients run the plugin before they connect, and it starts the forwarder if
+none is running.
 """

@@ -85,7 +85,7 @@ class NearestNodeReporter:
         cycle = self._cycle()
         # The event's readers may be allowed to see only this pod. So the examiner gets no function to look up
         # pod names (`name_of`), which makes it leave other pods and node label values out of the reasons.
-        # `space` could supply each node's needed and free disk bytes. The event does without these numbers.
+        # With an empty `space`, the reasons do not say how many bytes a node lacks for the pod's volumes.
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None

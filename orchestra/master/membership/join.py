@@ -112,7 +112,7 @@ async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
                 )
             )
         except NotSupported:
-            # The cluster is "open": it runs without TLS and authentication. So the keyring stays empty.
+            # The cluster is "open": it runs without TLS and authentication, so it has no keys to share.
             keys.reset_to_open()
         except AlreadyExists:
             raise _name_taken(settings) from None
@@ -174,6 +174,7 @@ def _find_member(answer: api.MembersResponse, name: str) -> api.ClusterMember | 
 
 
 def _configuration(answer: api.MembersResponse) -> Configuration:
+    """Converts the API's list of members into a Raft configuration."""
     infos = [
         MemberInfo(
             int(member.id, 16),

@@ -70,7 +70,7 @@ class MasterNetwork:
         self.ranges = ClusterRanges()
         # The cluster's name in reservations until the ranges are stored. Masters that start a new cluster
         # together compute the same name, so none mistakes another's reservation for a different cluster's.
-        # It is a hash of the list of initial masters, or of etcd's addresses.
+        # It is a hash of the list of initial masters, or of the addresses of an external etcd.
         shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or os.urandom(16).hex()
         self._provisional_name = _PROVISIONAL_PREFIX + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
 
@@ -100,13 +100,13 @@ class MasterNetwork:
     async def _initialize(self) -> None:
         requested = self._settings.ranges
         try:
-            default = await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
+            service_cidr = await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
         except NotFound:
-            default = await self._create_ranges()
-        range_choice.check_flags_match(requested, ranges_of(default))
+            service_cidr = await self._create_ranges()
+        range_choice.check_flags_match(requested, ranges_of(service_cidr))
         if requested.pool:
             try:
-                default = await self._objects.mutate(
+                service_cidr = await self._objects.mutate(
                     SERVICE_CIDR,
                     "",
                     KUBERNETES,
@@ -114,7 +114,7 @@ class MasterNetwork:
                 )
             except Forbidden as error:
                 raise OrchestraError(f"--load-balancer-pool: {error}") from None
-        self._changed(None, default)
+        self._changed(None, service_cidr)
         self._is_initialized = True
 
     async def keep_initializing(self) -> None:
@@ -143,18 +143,18 @@ class MasterNetwork:
     async def _create_ranges(self) -> "networking.ServiceCIDR":
         """Chooses and stores a new cluster's ranges. If another master was first, returns its choice."""
         routes = machine_networks.routes()
-        own = machine_addresses()
+        addresses = machine_addresses()
         # The host at which other machines reach this master. The port is a placeholder.
         host = host_of(self._settings.api_address(port=0)).strip("[]")
         # `ip_problem` returns an error message unless the host is an IP address.
         if not ip_problem(host):
-            own.insert(0, host)
+            addresses.insert(0, host)
             routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
         # The primary IP family must be that of the master's address, which is an endpoint of the Service
         # `kubernetes`. If that family is IPv6 and the machine has IPv4 too, the cluster is dual-stack.
-        versions = [4]
-        if own and ":" in own[0]:
-            versions = list(dict.fromkeys(ip_address(each).version for each in own))
+        ip_versions = [4]
+        if addresses and ":" in addresses[0]:
+            ip_versions = list(dict.fromkeys(ip_address(each).version for each in addresses))
         # This lock lets only one master on the machine choose ranges at a time.
         async with machine_networks.range_choice_lock():
             others = [
@@ -163,15 +163,15 @@ class MasterNetwork:
                 if cluster != self._provisional_name
             ]
             # `notes` are messages for the log about the choice.
-            ranges, notes = range_choice.choose(self._settings.ranges, versions, routes, others)
+            ranges, notes = range_choice.choose(self._settings.ranges, ip_versions, routes, others)
             self._reservations.hold(self._provisional_name, (*ranges.pods, *ranges.services))
         try:
-            default = await self._objects.create(ranges.service_cidr())
+            service_cidr = await self._objects.create(ranges.service_cidr())
         except AlreadyExists:
             return await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
         for note in notes:
             log.info(note)
-        return default
+        return service_cidr
 
     def _changed(self, old: "networking.ServiceCIDR | None", new: "networking.ServiceCIDR | None") -> None:
         """Applies changed ranges, reserves them on this machine, and warns of overlaps."""
@@ -188,9 +188,9 @@ class MasterNetwork:
             domain=ranges.domain,
         )
         # All masters of the cluster derive the same name for their reservations.
-        own = new.metadata.uid[-12:]
+        own_cluster = new.metadata.uid[-12:]
         blocks = (*ranges.pods, *ranges.services)
-        self._reservations.hold(own, blocks)
+        self._reservations.hold(own_cluster, blocks)
         # Check only the directly attached networks. A route through a gateway may be the cluster's own route
         # to another node's pods, which always overlaps the pod range.
         direct_routes = [each for each in machine_networks.routes() if each.is_direct]
@@ -198,7 +198,7 @@ class MasterNetwork:
             log.warning(f"the cluster's {overlap}: change it with `orchestra edit servicecidr kubernetes`")
         for block, cluster in machine_networks.reserved_ranges():
             if (
-                cluster != own
+                cluster != own_cluster
                 and not cluster.startswith(_PROVISIONAL_PREFIX)
                 and any(map(block.overlaps, blocks))
             ):

@@ -1,8 +1,9 @@
 """Forwards gRPC calls for the control plane to its process, in a master that runs as several processes.
 
-A master is a server of the cluster, and an agent is a node's daemon, like the kubelet. A master's first
-process, the parent, keeps the store. It may later start child processes: one for the control plane (here: the
-scheduler, the controllers and the agents' connections), and others that serve the API.
+An Orchestra cluster consists of masters, which have the store and the API, and of nodes, each with an agent
+(like the kubelet). A master's first process, the parent, keeps the store. It may later start child processes:
+one for the control plane (here: the scheduler, the controllers and the agents' connections), and others that
+serve the API.
 
 The parent accepts all connections, and normally hands those of agents and of other masters to the control
 plane's process. But those from an older version of Orchestra, and those opened before the children started,
@@ -51,7 +52,7 @@ class ControlPlaneForwarder:
 
     def __call__(self, method: Method, context: Context) -> Callable[[Any, Context], Awaitable[Any]]:
         """Returns the handler for a call. Calls of agents, and calls from other masters, are forwarded."""
-        # Another master adds the metadata key FORWARDED_BY to a call that it forwards to this control plane.
+        # FORWARDED_BY marks a call that another master has passed on, because only the leader can serve it.
         if method.path.startswith(_AGENTS_PATH_PREFIX) or FORWARDED_BY in dict(context.invocation_metadata()):
             return partial(self._forward, method)
         return method.handler

@@ -8,8 +8,8 @@ pickled values. All messages of one event loop iteration are sent as one frame, 
 call. A frame is an 8-byte length, followed by the pickled pair (trailer, list of messages). The trailer is an
 optional value that accompanies every frame, such as the store's current revision.
 
-Each side has a "service", the object whose methods the peer may call. Methods are called by name, so a
-renamed method must be renamed in its callers' strings too.
+Each side has a "service", the object whose methods the peer may call. Callers give the method's name as a
+string, so search for that string when you rename a method.
 """
 
 import asyncio
@@ -52,8 +52,8 @@ def _reducer(cls: type) -> Callable[[Any], tuple[type, Any]]:
 
 
 # Reducers for the dataclasses of the store's requests, results and events. Pickle's default for a dataclass
-# with slots takes three times as long.
-# Classes with one field are left out, because `attrgetter` returns no tuple for them.
+# with slots takes three times as long. Classes with one field are left out, because `attrgetter` returns no
+# tuple for them.
 _REDUCERS: Final = {
     cls: _reducer(cls)
     for cls in (WatchBatch, *vars(model).values())
@@ -242,7 +242,7 @@ class ProcessLink(asyncio.Protocol):
     def _handle_message(
         self, kind: int, id_: int, value: Any = None, arguments: tuple[Any, ...] = ()
     ) -> None:
-        """Handles one message. Its format is described at the top of this module."""
+        """Handles one message. Depending on `kind`, `value` is a method name, item, result or exception."""
         if kind == _DONE:
             if (answer := self._calls.pop(id_, None)) is None:
                 # The id is that of a stream, or of a call that was cancelled.

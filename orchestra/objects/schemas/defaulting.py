@@ -25,6 +25,7 @@ class Defaulter:
     __slots__ = ("_spent", "added_weight")
 
     def __init__(self) -> None:
+        # The weight of the defaults added so far. It tells the caller whether the object has changed.
         self.added_weight = 0
         # What counts toward ADDED_MAX: the added weight, plus a charge for scanning very large schemas.
         self._spent = 0

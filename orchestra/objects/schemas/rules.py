@@ -47,17 +47,17 @@ class _StopEvaluation(Exception):
 class RuleRunner:
     """Evaluates all rules on one value, which must already match the types in its schema."""
 
-    __slots__ = ("_budget", "_comparison", "faults", "ratcheted")
+    __slots__ = ("_budget", "_change_detector", "faults", "ratcheted")
 
-    def __init__(self, budget: ValidationBudget, comparison: ChangeDetector) -> None:
+    def __init__(self, budget: ValidationBudget, change_detector: ChangeDetector) -> None:
         self.faults: list[SchemaFault] = []
         # The faults of values that have not changed, which are only warnings.
         self.ratcheted: list[SchemaFault] = []
         self._budget = budget
-        self._comparison = comparison
+        self._change_detector = change_detector
 
     def run(self, node: SchemaNode, value: Any, link: PathLink, old: Any = ABSENT) -> None:
-        """Evaluates the rules of a node and its descendants, up to the cost limit or FAULTS_MAX."""
+        """Evaluates the rules of a node and its descendants. Stops at the cost limit or FAULTS_MAX errors."""
         try:
             self._walk(node, value, link, old, correlated=None)
         except _StopEvaluation:
@@ -70,8 +70,7 @@ class RuleRunner:
         if old is not ABSENT and link is not None:
             correlated = node, value, old
         if node.rules:
-            # CEL cost alone would not limit the time: a rule such as `true`, or one that is skipped, has
-            # no cost.
+            # CEL cost alone would not limit the time: a skipped rule, or one such as `true`, has no cost.
             self._budget.spend(_STEPS_PER_RULE * len(node.rules))
             is_root = link is None
             for compiled in compiled_rules(node, is_root, self._budget):
@@ -128,7 +127,11 @@ class RuleRunner:
         reason = rule.reason if rule.reason in (DUPLICATE, FORBIDDEN, REQUIRED) else INVALID
         message = self._message(compiled, values, node, link)
         fault = SchemaFault(link, reason, node.type, "" if reason == DUPLICATE else message)
-        if compiled.uses_old_self or correlated is None or not self._comparison.is_unchanged(*correlated):
+        if (
+            compiled.uses_old_self
+            or correlated is None
+            or not self._change_detector.is_unchanged(*correlated)
+        ):
             self._add(fault)
         elif len(self.ratcheted) < FAULTS_MAX:
             self.ratcheted.append(fault)
@@ -157,6 +160,7 @@ class RuleRunner:
         rule = compiled.rule
         text = ""
         try:
+            # `compiled.message` is a Program only if the rule has a messageExpression that compiles.
             if isinstance(compiled.message, cel.Program):
                 result = compiled.message.evaluate(values, self._budget.cel_budget)
                 # An expression of type string can still return null, or any value that passed through dyn().

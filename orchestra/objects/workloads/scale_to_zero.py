@@ -18,7 +18,7 @@ ASLEEP: Final = "orchestra.dev/asleep"
 # and a later step of the same request removes the annotation before the object is stored. Connections then no
 # longer wake the workload.
 STAYS_DOWN: Final = "0"
-# Is "true" on each EndpointSlice of a Service whose workload may sleep, whether it sleeps now or not. Agents
+# On an EndpointSlice: "true" if the Service's workload has opted in, whether it sleeps now or not. Agents
 # track the traffic of such a Service, and hold its connections while it has no ready endpoint.
 WAKES: Final = "orchestra.dev/wakes"
 # An agent holds a connection for at most this long.

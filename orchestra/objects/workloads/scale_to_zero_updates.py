@@ -38,7 +38,8 @@ def update_sleep_state(new: "ScalableObject", old: "ScalableObject") -> None:
     """
     annotations = new.metadata.annotations
     # Setting 0 replicas on a sleeping workload leaves its spec unchanged. So the code for the scale
-    # subresource and for server-side apply signals such a request by setting ASLEEP to STAYS_DOWN on `new`.
+    # subresource and for server-side apply marks such a request: it sets the annotation ASLEEP of `new`
+    # to the special value STAYS_DOWN.
     if new.spec.replicas or annotations.get(ASLEEP) == STAYS_DOWN or _applies_zero_replicas(new, old):
         annotations.pop(ASLEEP, None)
     elif new.spec.template != old.spec.template:

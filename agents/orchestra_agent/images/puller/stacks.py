@@ -66,7 +66,7 @@ def make_directory_fixup_layer(stack: Sequence[UnpackedLayer], top: Path) -> boo
     whiteouts in the listing of a directory that exists in only one layer. The layers themselves cannot be
     corrected, since images share them.
 
-    Returns whether the extra layer was made. An image without layers always gets one.
+    Returns whether the extra layer was made. An image without layers always gets one, as its empty root.
     """
     # By a directory's path: the layers whose contents overlayfs shows in it, the highest first.
     merged = {"": list(reversed(stack))}
@@ -111,8 +111,8 @@ def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
     try:
         mode = os.lstat(root + path).st_mode
         if stat.S_ISLNK(mode):
-            # This raises LayerRejected if the links cannot be resolved. It needs no known `directories`,
-            # which only speed it up, and no `count_work` callback to limit its steps.
+            # This raises LayerRejected if the links cannot be resolved. The last two arguments turn off a
+            # cache of known directories and a limit on the work.
             resolved = resolve_links(
                 os.fsencode(root), os.fsencode(path), directories=(), count_work=lambda: None
             )

@@ -5,8 +5,9 @@ another table drops. So each built-in iptables chain that drops by default gets 
 agent. The jump is placed just before the default drop, which is the chain's policy or a rule that drops
 everything. Packets that the administrator's rules drop explicitly therefore stay dropped.
 
-Several nodes may share a machine, so each has its own chains. `KernelNames` has the names of one node's
-chains. A `NetworkLayout` holds these names, and the node's address ranges (one `FamilyRanges` per IP family).
+Several nodes may run on one machine, as in a local test cluster, so each has its own chains. `KernelNames`
+has the names of one node's chains. A `NetworkLayout` holds these names, and one `FamilyRanges` per IP family,
+whose `cluster_cidr` is the address range of all pods.
 
 `accept_commands` and `removal_commands` only compute commands. The other public functions block, and raise
 OSError.
@@ -32,6 +33,7 @@ from orchestra_agent.network.addressing.layout import (
 )
 from orchestra_agent.network.netfilter import nftables
 
+# The built-in chains of the filter table.
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
 _COMMAND_TIMEOUT_SECONDS: Final = 30.0
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -209,7 +211,7 @@ def has_legacy_table(version: int) -> bool:
 
 
 def legacy_fingerprint(version: int) -> bytes:
-    """Returns bytes that change with the sizes and the policies of the chains of iptables-legacy.
+    """Returns bytes that differ after a chain of iptables-legacy has changed its size or its policy.
 
     The kernel sends no notification for such changes, so the caller has to poll. This function takes
     microseconds, whereas running iptables takes milliseconds. Source: linux/netfilter/x_tables.h.

@@ -36,8 +36,9 @@ class NodeLease:
         self, session: MasterSession, runtime: Runtime, registry: PodRegistry, until_ns: int
     ) -> None:
         self._session = session
-        # Holds the lease as the masters have granted it: its expiry (`lease_until_ns`), and whether the
-        # heartbeats ask for one (`lease_wanted`). Its `version` increases at each change.
+        # Holds the expiry of the lease that the masters have granted (`lease_until_ns`), and whether the
+        # heartbeats ask for a lease (`lease_wanted`), which they do from the first `session.request_lease()`.
+        # Its `version` increases at each change.
         self._registration = session.registration
         self._runtime = runtime
         self._registry = registry

@@ -50,9 +50,9 @@ class SimulatedSampler:
         found: dict[str, dict[str, ContainerSample]] = {}
         for uid in uids:
             for pod, name, start_number, started_ns in self._running(uid):
-                millis, memory = self._load(pod, name)
+                millicores, memory = self._load(pod, name)
                 last = self._last.get(uid, {}).get(name)
-                cpu_ns = last.cpu_ns + (self._at_ns - then_ns) * millis // 1000 if last else 0
+                cpu_ns = last.cpu_ns + (self._at_ns - then_ns) * millicores // 1000 if last else 0
                 age_ns = self._clock.wall_ns() - started_ns
                 found.setdefault(uid, {})[name] = ContainerSample(
                     run=start_number, age_ns=age_ns, cpu_ns=cpu_ns, memory_bytes=memory

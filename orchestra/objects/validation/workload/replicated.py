@@ -62,7 +62,7 @@ def _validate_selector(errors: FieldErrors, spec: TemplateSpec) -> None:
 
 
 def validate_template(errors: FieldErrors, template: core.PodTemplateSpec) -> None:
-    """Checks the template of long-running pods, which must always restart and may have no deadline."""
+    """Checks the template of long-running pods, which must always restart and must not have a deadline."""
     validate_pod_template(errors, template, "spec.template")
     policy = template.spec.restartPolicy
     if policy in ("OnFailure", "Never"):

@@ -1,8 +1,8 @@
 """A fast path for controllers that create many pods from one template, such as the ReplicaSet controller.
 
 The first pod goes through the whole write chain: defaulting, admission and validation. It then becomes the
-prototype. Further pods in the same second are byte-level copies of it, each with its own name, uid and name
-of the ServiceAccount token volume.
+prototype. Further pods with the same creationTimestamp (which has whole seconds) are byte-level copies of it.
+Each copy gets its own name, its own uid, and its own name for the ServiceAccount token volume.
 
 A copy goes only through the commit, which is the last step and writes the pod to the key-value store. It is
 charged to the ResourceQuotas. Its commit fails if an object that admission read for the prototype, such as
@@ -122,7 +122,7 @@ class PodSeries:
         if token_volume.find_token_volume(self._template.spec) is None:
             added = token_volume.find_token_volume(request.obj.spec)
             volume = b"" if added is None else added.name.encode()
-        # Replacing bytes is only safe if the random strings do not happen to occur elsewhere in the pod.
+        # Replacing bytes is only safe if no other text in the pod contains its name or the volume's name.
         if data.count(name) == 1 and not (volume and volume in self._template.SerializeToString() + name):
             seconds = metadata.creationTimestamp.seconds
             self._prototype = _Prototype(

@@ -23,7 +23,8 @@ patch of the same object need not wait for the commit.
 
 In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing` is
 `old` where that cannot be None. `write_options.strict` asks for exactly Kubernetes' validation, as the REST
-API does. `write_options.manager`, the field manager, is empty for Orchestra's own controllers.
+API does. `write_options.manager`, the field manager, is set for every request to the REST or gRPC API, and
+empty for Orchestra's own controllers.
 
 When a controller creates many pods from one template, only the first pod goes through all steps. The other
 pods can be copies of its result. Their requests are "preadmitted": they skip every step but the commit.
@@ -101,8 +102,9 @@ CREATE_TRIES = 16
 WRITE_TRIES = 64
 # Conflicts before a writer begins to back off.
 WRITE_TRIES_WITHOUT_BACKOFF = 3
-# Decoding a larger object takes a noticeable part of an event loop iteration.
-_LARGE_BYTES = 64 << 10
+# Decoding a larger object takes a noticeable part of an event loop iteration, so other tasks may run before
+# and after it.
+_SLOW_TO_DECODE_BYTES = 64 << 10
 
 # The writes that change managed fields.
 _CHANGES_MANAGED_FIELDS = (CreateWrite, UpdateWrite)
@@ -125,8 +127,9 @@ class FieldManagers:
     def record(self, request: WriteRequest) -> None:
         """Computes the compressed ("packed") managedFields, after defaulting and before mutating admission.
 
-        A server-side apply has computed them already. Deletes, pod bindings and allocations (such as of a
-        Node's pod CIDR) do not change them. With the option `keeps_managers`, the stored ones are kept.
+        A server-side apply has computed them already. Deletes, pod bindings and the allocation of pod CIDRs
+        and cluster IPs do not change them. Nor does a write with the option `keeps_managers`, with which a
+        controller changes a field without taking it from its current manager.
         """
         write_options = request.write_options
         if write_options.keeps_managers:
@@ -243,7 +246,8 @@ class WriteChain:
             # Drop the cached objects that admission has read, so that the retry reads them again.
             self._lookups.forget(request)
             if written.kv == kv:
-                # The object itself is unchanged, so a precondition has failed. Refresh the other caches too.
+                # The object itself is unchanged, so a precondition has failed. Also refresh the caches of
+                # webhook and policy configurations, and of CustomResourceDefinitions.
                 await self._review_dispatcher.configurations.refresh()
                 if not request.kind.is_built_in:
                     await self._defined.catch_up()
@@ -264,6 +268,7 @@ class WriteChain:
             return WriteConflict(kv)
         if request.write_options.hidden_annotations and request.operation is UPDATE:
             _keep_hidden_annotations(request)
+        # `request.is_large` applies the same threshold to the estimated size of `obj` and `old`.
         is_large = (kv is not None and len(kv.value) > OFFLOAD_THRESHOLD_BYTES) or request.is_large
         if is_large:
             await run_pure_for_kind(request.kind, is_large, partial(self._default_large, request))
@@ -461,11 +466,11 @@ class Retrier:
     async def _attempt_once(
         self, kind: Kind[ObjectT], kv: KeyValue, attempt: Attempt[ObjectT]
     ) -> Written[ObjectT] | WriteConflict:
-        is_large = len(kv.value) > _LARGE_BYTES
-        if is_large:
+        is_slow_to_decode = len(kv.value) > _SLOW_TO_DECODE_BYTES
+        if is_slow_to_decode:
             await yield_if_due(for_response=True)
         old = self._decoder.decode(kind, kv)
-        if is_large:
+        if is_slow_to_decode:
             await yield_if_due(for_response=True)
         request = await attempt(old)
         return Written(old) if request is None else await self._chain.write(request, kv)
@@ -493,8 +498,8 @@ class Retrier:
 def _keep_hidden_annotations(request: WriteRequest) -> None:
     """Restores the annotations that an update lacks because the API has hidden them from this client.
 
-    The REST API hides the annotations that Orchestra adds to objects from Terraform. Terraform would
-    otherwise see them as drift from its configuration, and remove them.
+    Orchestra adds some annotations of its own to objects. The REST API omits them from its responses to
+    Terraform, which would otherwise see them as drift from its configuration, and remove them.
     """
     from orchestra.objects.ownership.hidden_annotations import hidden_from
 

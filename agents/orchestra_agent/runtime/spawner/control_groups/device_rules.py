@@ -28,7 +28,7 @@ Rule = tuple[str, int, int, str]
 # Matches any major or minor number.
 ANY = -1
 DEFAULT: tuple[Rule, ...] = (
-    # Any device file may be created, but not opened.
+    # Any device file may be created. Opening it needs another rule.
     ("b", ANY, ANY, "m"),
     ("c", ANY, ANY, "m"),
     # The devices that every container has, such as /dev/null.
@@ -38,9 +38,8 @@ DEFAULT: tuple[Rule, ...] = (
     ("c", 136, ANY, "rwm"),
     ("c", 10, 200, "rwm"),
 )
-# The major numbers of the memory devices, terminals and "misc" devices. Each covers unrelated devices, such
-# as
-# /dev/null and /dev/mem, so no rule may allow all of its minor numbers.
+# The major numbers of the memory devices, terminals and "misc" devices. Each covers unrelated devices,
+# such as /dev/null and /dev/mem, so no rule may allow all of its minor numbers.
 _SHARED_MAJORS = (1, 4, 5, 10)
 
 # The values of BPF_DEVCG_DEV_* and BPF_DEVCG_ACC_*.
@@ -77,7 +76,7 @@ def gives_devices(source: str, volume: str) -> bool:
     `volume` is the volume's path on the node, and `source` is the path that is mounted: the same, or a
     subPath in it.
 
-    - True for a volume below /dev, such as /dev/dri, but not for /dev itself or /dev/shm.
+    - True for a volume below /dev, such as /dev/dri, but not for /dev/shm, nor if all of /dev is mounted.
     - True for a volume elsewhere whose path is not a directory, since it may be a device file.
     - False for a directory elsewhere, and for a subPath in it. A pod could create a device file for one of
       the node's disks there, and so gain access to that disk.
