@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-# The Connection Attempt Delay that RFC 8305 §8 recommends. Most servers answer sooner.
+# The Connection Attempt Delay that RFC 8305 §8 recommends.
 STAGGER_SECONDS: Final = 0.25
 
 

@@ -1,9 +1,9 @@
 """Reports what happens to the node and its pods, both to the master and to the node's on-disk store.
 
 Each pod has a "worker", which starts and stops its containers. The workers and the node agent's other
-components call `NodeReporter`. It queues the reports in the outbox of the session, which is the agent's gRPC
-stream to a master (a control plane server). An `EventCorrelator` builds Kubernetes Events, and counts
-repetitions.
+components call `NodeReporter`. The "session" is the agent's gRPC stream to a master (a control plane server),
+and its `outbox` queues the reports until they are sent. An `EventCorrelator` builds Kubernetes Events, and
+counts repetitions.
 """
 
 from typing import Protocol
@@ -25,7 +25,7 @@ from orchestra_agent.settings import AgentSettings
 
 
 class ReporterDependencies(Protocol):
-    """The agent's components that the reporter uses. They need the reporter, so they are created later."""
+    """The agent's components that the reporter uses. They are created after the reporter, as they call it."""
 
     address_change: AddressChangeHandler
     allocatable: Allocatable
@@ -59,8 +59,8 @@ class NodeReporter:
     def report(self, report: wire.PodReport) -> None:
         """Sends and stores a pod's new status."""
         parts = self._parts
-        # After a change of the node's IP address, `address_change` may be waiting for containers that it has
-        # restarted. This call makes it check the pods' statuses again.
+        # When the node's IP address changes, `address_change` restarts the containers that used the old one,
+        # and waits for those restarts. This call makes it check again whether they are done.
         parts.address_change.pod_changed()
         if not self.is_stopping:
             parts.session.outbox.report(report)
@@ -95,8 +95,8 @@ class NodeReporter:
         parts = self._parts
         parts.registry.remove(uid)
         parts.allocatable.retry_resizes()
-        # A static pod is defined by a manifest in a folder on the node. Now that a pod is gone, this call has
-        # that folder read again soon, so that static pods are started and stopped to match it.
+        # A static pod is defined by a manifest in a folder on the node. This schedules a scan of that folder,
+        # which starts and stops static pods to match the manifests.
         parts.static_pods.schedule_sync()
         if not self.is_stopping:
             parts.store.delete_pod(uid)

@@ -3,7 +3,8 @@
 This code runs in the node agent, Orchestra's kubelet. The spawner is a separate process that runs the node's
 containers and outlives the agent. `local.LocalRuntime` is the only user of this client, and
 `spawner.protocol` defines the messages. A "command" is a program that is executed in a running container, as
-by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch.
+by `kubectl exec`. The times `started_ns` and `exited_ns` are nanoseconds since the Unix epoch. The spawner is
+"lost" once the connection has broken or a message could not be parsed. This client does not reconnect.
 
 Most operations do what their names say. These are the others:
 
@@ -14,10 +15,10 @@ Most operations do what their names say. These are the others:
 - `attach` returns descriptors of a container's standard streams, and `end_input` closes its standard input.
 - `remember` saves a pod's state in the spawner, so that it survives an agent restart. `forget` drops it.
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
-- `lease` postpones a deadline at which the spawner kills the pods with the annotation
-  `orchestra.dev/at-most-one`. Once it has passed, their replacements can safely start on another node.
-- `bequeath` stores an encoded gRPC request, which the spawner sends to the control plane if the agent dies.
-  It says that the node's pods still run, so that they are not replaced.
+- `lease` postpones the deadline at which the spawner kills the pods with the annotation
+  `orchestra.dev/at-most-one`. That deadline lets the control plane replace them if the node is unreachable.
+- `bequeath` stores a "death notice": a gRPC request that the spawner sends if the agent dies. It tells the
+  control plane that the node's pods still run, and so need no replacements.
 - `dns` returns the sockets for the agent's DNS server, and `listen` the listening socket for a Service's
   nodePort. `keep_listening` lists the nodePort sockets that are still needed; the spawner closes the others.
 """
@@ -230,7 +231,7 @@ class SpawnerClient:
                 header = {"event": "", "given": 0, **header}
                 if header["event"] == "exit":
                     self._exits.put_nowait(exit_of(message))
-                elif header["event"] == "command":
+                elif header["event"] == "command":  # A command has exited.
                     self._on_command_exit(message)
                 else:
                     self._on_reply(header, message)
@@ -279,7 +280,7 @@ class SpawnerClient:
         This happens if the agent has restarted while the spawner was starting a container. The reply to
         `list` has shown the container as running, so without an exit the agent would go on believing that.
         """
-        # Any other ErrorReply lacks this key.
+        # The reply may be a plain ErrorReply, which lacks the key "container".
         reply = {"container": "", **reply}
         if reply["container"]:
             self._exits.put_nowait(_failed_start(reply))

@@ -32,8 +32,8 @@ _NAME_MAX: Final = 255
 def prepare(node_logs: Path) -> None:
     """Creates the subfolders of the log folder.
 
-    Call it before the container runtime starts. Orchestra's containers can share the node's file system, so
-    the runtime hides other pods' logs from them. It can hide only a folder that exists when it starts.
+    Call it before the container runtime starts. Orchestra can run a container in the node's root file system,
+    and then hides other pods' logs from it. The runtime can hide only a folder that exists when it starts.
     """
     try:
         (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
@@ -78,18 +78,20 @@ def published_folder(link: Path) -> Path | None:
 
 
 def add_container_link(folder: Path, container: str, file: str, container_id: str) -> None:
-    """Adds the symlink in containers/ to a log file. Log shippers expect an id of 64 hexadecimal digits."""
+    """Adds a symlink in containers/ to the log file named `file`."""
     namespace, pod, _ = folder.name.split("_", 2)
+    # Log shippers expect an id of 64 hexadecimal digits, so `container_id` is hashed.
     suffix = f"_{namespace}_{container}-{hashlib.sha256(container_id.encode()).hexdigest()}.log"
-    link = folder.parents[1] / _CONTAINERS / (pod[: _NAME_MAX - len(suffix)] + suffix)
+    node_logs = folder.parents[1]
+    container_link = node_logs / _CONTAINERS / (pod[: _NAME_MAX - len(suffix)] + suffix)
     try:
-        link.parent.mkdir(exist_ok=True)
-        # The link is relative, so that it works wherever a log shipper mounts the folder.
-        link.symlink_to(f"../{_PODS}/{folder.name}/{container}/{file}")
+        container_link.parent.mkdir(exist_ok=True)
+        # The link is relative, so that it works wherever a log shipper mounts the node's log folder.
+        container_link.symlink_to(f"../{_PODS}/{folder.name}/{container}/{file}")
     except FileExistsError:
         return
     except OSError as error:
-        log.warning("log shippers will not find a container's log", link=link, why=error)
+        log.warning("log shippers will not find a container's log", link=container_link, why=error)
 
 
 def remove_container_links(folder: Path, *, all_of_them: bool = False) -> None:

@@ -26,7 +26,7 @@ POLL_SECONDS: Final = 1.0
 class LeaderWatch:
     """A context manager that watches for changes of the leader while at least one task is inside it.
 
-    leader_changed: waits for a change. If it is None, only `notify` reports changes.
+    leader_changed: an async function that returns at the next change. If None, only `notify` reports changes.
     on_change: is called whenever the leader may have changed.
     """
 
@@ -36,7 +36,7 @@ class LeaderWatch:
         # The number of tasks that are inside a `with` block.
         self._user_count = 0
         self._watch_task: asyncio.Task[None] | None = None
-        # A future for each task that waits in `changed`. The dictionary is a set in order of arrival.
+        # A future for each task that waits in `changed`, oldest first. The dict serves as an ordered set.
         self.waiting: dict[asyncio.Future[None], None] = {}
 
     def __enter__(self) -> None:

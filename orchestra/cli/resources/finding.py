@@ -3,7 +3,9 @@
 Most verbs start by calling `find`. An object that does not exist does not stop the command: the verb handles
 the other objects, and then raises `Reported`, an error that carries a formatted line for each failure.
 
-A `Session` is one run of a command: its flags (`options`), positional `arguments`, namespace and API client.
+A `Session` is one run of a command: its flags (`options`), positional `arguments` and API client. Its
+`namespace` is "" with --all-namespaces, and otherwise `settings.namespace`, from -n or the kubeconfig.
+
 A `Selection` is what the arguments name: `kinds`, and `targets`, the (kind, name) of each named object. The
 argument `all`, as in `get all`, stands for a set of common kinds. It is not the same as the flag --all.
 """
@@ -153,7 +155,7 @@ async def find(
     with_unreadable: see `get_all`.
     custom: whether the verb supports custom resources. If not, they are left out of the argument `all`, and
         ignored in manifests.
-    Raises: UsageError, ApiError; Reported for manifests that name no object at all.
+    Raises: UsageError, ApiError; Reported if the manifests have errors and yield no object at all.
     """
     names = filenames(session)
     select = select_with_custom_kinds if custom else select_built_in
@@ -186,13 +188,13 @@ async def targets_in_manifests(
 
     The other fields of the manifests need not be valid.
 
-    Raises: UsageError, ApiError; Reported when no object is named.
+    Raises: UsageError, ApiError; Reported if the files have errors and yield no object at all.
     """
     from orchestra.cli.resources.custom import load_with_custom_kinds
     from orchestra.cli.resources.files import set_namespaces
     from orchestra.objects.selectors import parse_label_selector
 
-    # `by_name` reads only what identifies each object.
+    # With `by_name`, only the fields that identify each object are parsed.
     loaded = await load_with_custom_kinds(session, filenames(session), by_name=True)
     if not custom:
         loaded.objects[:] = [obj for obj in loaded.objects if kind_of(obj).is_built_in]

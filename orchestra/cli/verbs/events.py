@@ -40,7 +40,7 @@ async def _field_selector_for(session: Session, target: str) -> str:
         return ""
     if target.count("/") != 1:
         raise UsageError("--for must be in resource/name form")
-    # This parses TYPE/NAME. TYPE may be a custom resource, which takes a request to the server.
+    # This parses TYPE/NAME. It may have to ask the server whether TYPE is a custom resource.
     selection = await select_with_custom_kinds(session, [target])
     kind, name = selection.targets[0]
     return f"involvedObject.kind={kind.kind},involvedObject.name={name}"
@@ -50,7 +50,7 @@ async def _events(session: Session) -> int:
     options = session.options
     session.reject_arguments()
     output = parse_output_format(options.output, headers=not options.no_headers)
-    wanted_types = {kind.lower() for kind in options.types}
+    wanted_types = {event_type.lower() for event_type in options.types}
     if wanted_types - {"normal", "warning"}:
         raise UsageError("valid --types are Normal or Warning")
     fields = await _field_selector_for(session, getattr(options, "for"))

@@ -44,7 +44,7 @@ async def unschedulable_pods(session: Session, obj: ApiObject) -> Sequence[core.
     else:
         if not kind.is_built_in:
             return []
-        # A strategy has the logic that is specific to one kind.
+        # A strategy has the logic that is specific to one kind. `pod_template` is None if the kind has none.
         strategy = strategy_of(kind)
         if not strategy.pod_template(obj):
             return []
@@ -90,8 +90,8 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         from orchestra.control.why.query import explain_scheduling
 
         try:
-            # `files` is empty because the object comes from the cluster, and not from a manifest file. With
-            # `may_write=False` the simulation only reads, and does not even create pods as a dry run.
+            # `files` is empty because the object comes from the cluster, and not from a manifest file.
+            # `may_write=False` forbids dry-run creates, so only read requests are sent.
             (result,) = await explain_scheduling(
                 ClusterReader(session, limit=_LISTED_MAX), [obj], files={}, may_write=False
             )

@@ -1,9 +1,9 @@
 """Runs the last steps of a scheduled backup in a child process: storing it, and restoring it as a test.
 
 The trial restore loads all of the cluster's objects into memory, and the backup folder may be on a network
-mount that hangs. Neither may affect the master (the control plane server), which calls `run_in_child` from
-`scheduled.py`. The child runs `worker.py`, which reads the pickled job from stdin and writes the pickled
-outcome to stdout.
+mount that hangs. Neither may affect the master (the control plane server), hence the child process.
+`scheduled.py` calls `run_in_child`. The child runs `worker.py`, which reads the pickled job from stdin and
+writes the pickled outcome to stdout.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ class BackupJob:
     file: Path
     # When the backup in `file` was taken, which cluster it is of, and its size.
     backup: Backup
-    # The scheduled time that the backup is taken for, in Unix seconds.
+    # The Unix time, in seconds, for which the backup was scheduled. A retry uses it to avoid a duplicate.
     due: int
     # Where backups are kept: a local folder, or a folder in an S3 bucket.
     location: Location
@@ -47,9 +47,8 @@ class BackupOutcome:
     backup: Backup
     # Why older backups were not deleted, or "" if nothing prevented it.
     warning: str = ""
-    # The data of volumes and the images in Orchestra's built-in registry are backed up only if the master
-    # runs with a flag. This names the omitted data and that flag, as in "2 volumes (--backup-volumes)", or
-    # is "".
+    # The data that the backup omits, with the master's flag that would include it, as in
+    # "2 volumes (--backup-volumes)". It is "" if nothing is omitted.
     left_out: str = ""
 
 

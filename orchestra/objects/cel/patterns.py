@@ -1,8 +1,8 @@
 """Regular expressions ("patterns") with Go's syntax, matched in linear time by the RE2 library.
 
 CEL's `matches` and `find`, the `pattern` of a custom resource's schema, and the checks of Ingress and Gateway
-routes all call `compile_pattern`. RE2 is imported for the first pattern. Each compiled pattern has a memory
-limit, and so has the cache. A pattern's size is the number of "instructions" in RE2's compiled program.
+routes all call `compile_pattern`. RE2 is imported on first use. Each compiled pattern has a memory limit, and
+only a limited number are cached. A pattern's size is the number of "instructions" in RE2's compiled program.
 
 RE2 holds the GIL while it compiles, which stops all threads. So a master (a control plane server) sends
 patterns that may be slow to compile to "the worker", a child process, by calling `PatternWorker.ask`. In
@@ -160,10 +160,10 @@ def charged_to(spend: Spend) -> Iterator[None]:
 def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: bool = False) -> Pattern:
     """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
-    spend: is called with the cost of each stage of compiling, in instructions. Before slow work, it is
+    spend: is called with the cost of each stage of compiling, in instructions. Before a slow stage, it is
         called with _USUAL_INSTRUCTIONS_MAX. On the event loop this exceeds the budget on purpose: `spend`
-        raises, and the caller starts again in a thread. Slow work is compiling with the large memory limit,
-        or waiting for the worker on the event loop.
+        raises, and the caller starts again in a thread. The slow stages are compiling with the large memory
+        limit, and waiting for the worker on the event loop.
     only_validate: True if the caller only checks that the pattern is valid. On the event loop, a pattern that
         would go to the worker is then compiled in this process, and does not force the caller into a thread.
     """
@@ -176,6 +176,7 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: 
         raise PatternError(f"error parsing regexp: expression too large: more than {LENGTH_MAX} characters")
     spend(len(pattern) + classes * _INSTRUCTIONS_PER_CLASS)
     try:
+        # The result is a Pattern, or an error message.
         result = _compile_usual(pattern)
         if not only_validate and isinstance(result, _WorkerPattern) and _is_on_event_loop():
             spend(_USUAL_INSTRUCTIONS_MAX)

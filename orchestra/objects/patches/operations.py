@@ -3,7 +3,7 @@
 The rules are those of evanphx/json-patch v4, the library of kube-apiserver. It accepts more than RFC 6902,
 and clients such as Terraform's provider rely on that:
 
-- A key that an object lacks reads as null, so it can be replaced, copied, and tested against null.
+- A missing key reads as null: "replace", "copy" and a "test" against null all succeed on it.
 - An operation without a "value" writes null.
 - A list index may have a sign and leading zeros. A negative one counts from the end.
 - Whatever precedes the first "/" of a path is ignored, and a "~" that starts no escape stands for itself.

@@ -19,7 +19,7 @@ from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.scale_to_zero.listening import until_listening
 from orchestra_agent.network.scale_to_zero.waker import WAKE_REPEAT_S
 
-# The limit for one Service is below the total, so that a Service whose pods never get ready cannot fill it.
+# The most held connections in total and per Service, so that one Service cannot crowd out all others.
 HELD_MAX: Final = 2048
 HELD_PER_SERVICE_MAX: Final = 1024
 # Connections are released in batches, because a pod's listen backlog is often only 128.
@@ -152,7 +152,7 @@ class ConnectionGate:
     ) -> None:
         """Applies the port's current state.
 
-        `sources` are the local IP addresses that the gate binds to when it tries to connect to an endpoint.
+        `sources` are the source IP addresses for the gate's test connections to the endpoints.
         """
         self.is_asleep = is_asleep
         self._endpoints = endpoints
@@ -209,7 +209,7 @@ class ConnectionGate:
     async def _open_when_listening(self) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._held.hold_s):
-                # This calls the lambda before each attempt to connect, and returns if its result is empty.
+                # This also returns once the lambda has no endpoints, as when no connection is held any more.
                 await until_listening(lambda: self._endpoints if self.waiting else (), self._sources)
         self.is_shut = False
         self._probe_task = None

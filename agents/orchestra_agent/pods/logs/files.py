@@ -40,7 +40,8 @@ def runs_of(directory: Path) -> list[int]:
 def open_files(path: Path, newer_than: os.stat_result | None = None) -> list[int]:
     """Opens the log files of a run, and returns their file descriptors, the oldest file first.
 
-    `path` is the newest file. The file that `newer_than` describes, and all older files, are omitted.
+    `path` is the newest file. `newer_than` is the stat result of one of the files; if it is given, only the
+    files that are newer than that one are returned.
 
     The files are opened in the order `N.log`, `N.log.1`, `N.log.2`. A concurrent rotation only renames a file
     to a higher number, so none is missed. A file that is thus opened twice is recognized by its inode.

@@ -36,6 +36,7 @@ _COMPARISONS = (
     "", "SCMP_CMP_NE", "SCMP_CMP_LT", "SCMP_CMP_LE", "SCMP_CMP_EQ", "SCMP_CMP_GE", "SCMP_CMP_GT",
     "SCMP_CMP_MASKED_EQ",
 )  # fmt: skip
+# The most bytes that are read of a profile, and of its compiled filter.
 _BYTES_MAX = 1 << 20
 
 
@@ -118,7 +119,7 @@ def _compile(profile: dict[str, Any]) -> bytes:
         for name in rule["names"]:
             number = library.seccomp_syscall_resolve_name(name.encode())
             if number == -1:
-                # A call of a newer kernel, or of another architecture.
+                # libseccomp does not know this system call, perhaps because it is too new. Skip it.
                 continue
             error = library.seccomp_rule_add_array(
                 context, ctypes.c_uint32(action), number, len(tests), (_Comparison * len(tests))(*tests)

@@ -1,8 +1,8 @@
 """Turns samples of containers' CPU and memory counters into load reports for HorizontalPodAutoscalers.
 
-The leader (the master that runs the controllers) sends the list of pods that autoscalers target, the
-*followed* pods. `reporter.py` samples them twice a second, and passes the samples to `LoadWatch`, which does
-no I/O.
+This runs in the node agent. The leader (the control plane server that runs the controllers) sends the list of
+pods that autoscalers target, the *followed* pods. `reporter.py` samples them twice a second, and passes the
+samples to `LoadWatch`, which does no I/O.
 
 CPU usage is reported as the mean over a *window* of time. Normally the leader queries it every 15 s, and the
 window is the time since the last report. The node reports without a query when a pod is first measured, when
@@ -74,11 +74,11 @@ class _ContainerHistory:
 
     def __init__(self, now_ns: int, sample: ContainerSample) -> None:
         self.last = sample
-        # The end of the container's warm-up.
+        # The end of the container's warm-up. Earlier samples count toward no report.
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
         self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
-        # Keep enough points for the longest rise that a SpikeDetector reports, which is this many samples.
+        # RISE_SPANS has the lengths, in samples, of the rises that a SpikeDetector looks for, shortest first.
         longest_rise = RISE_SPANS[-1]
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=longest_rise)
         # The start of the next report's window, and the start of the last report's window.
@@ -144,7 +144,7 @@ class _Pod:
         self.histories: dict[str, _ContainerHistory] = {}
         # The time at which sampling stops. None while the pod is followed.
         self.ends_ns: int | None = None
-        # Whether each running container has been sampled for a full window after its warm-up.
+        # Whether each running container has been sampled for at least WINDOW_NS_MIN after its warm-up.
         self.is_measured = False
         # Set if the pod is followed again before `ends_ns`, as after a change of leader. A report clears it.
         self.needs_report = False
@@ -218,8 +218,7 @@ class LoadWatch:
             elif has_risen or pod.needs_report or not was_measured:
                 rises = [history.rise_ns for history in pod.histories.values() if history.rise_ns]
                 pod.report(report.pods.add(uid=uid), min(rises, default=0))
-                # The report also lists which of its pods are newly measured, and whose load has risen
-                # sharply.
+                # `fresh` lists the newly measured pods, and `risen` those whose load has risen sharply.
                 if not was_measured:
                     report.fresh.append(uid)
                 elif has_risen:

@@ -19,8 +19,8 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read_field
 from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSample, Samples
 
-# The phases in which a container's process runs. Besides RUNNING, these are the steps of stopping it: its
-# preStop hook runs, its stop signal waits to be sent, and that signal has been sent.
+# The phases in which a container's process runs. The last three are the steps of stopping it: while its
+# preStop hook runs, just before its stop signal is sent, and after that signal.
 _RUNNING_PHASES: Final = (Phase.RUNNING, Phase.PRE_STOP, Phase.SIGNAL_QUEUED, Phase.STOPPING)
 # An idle process hardly allocates. So memory is not read again until the container has used this much CPU.
 _BUSY_NS: Final = NS_PER_MS
@@ -161,7 +161,7 @@ def running_containers(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> 
 
 
 class NodeSampler:
-    """Samples the containers' cgroups. Without cgroups, the runtime sums the usage of their processes.
+    """Samples the containers' cgroups, or on a node without cgroups asks the container runtime for the usage.
 
     It implements the protocol `reporter.LoadSampler`.
     """
@@ -223,6 +223,7 @@ class NodeSampler:
         for uid, name, run, age_ns in self._running(uids):
             used = usage.get(f"{uid}/{name}/{run}")
             if used is not None and used.processes > 0:
+                # `cpu_millis_total` is in milliseconds of CPU time, not in millicores.
                 cpu_ns = used.cpu_millis_total * NS_PER_MS
                 found.setdefault(uid, {})[name] = ContainerSample(run, age_ns, cpu_ns, used.memory_bytes)
         return found

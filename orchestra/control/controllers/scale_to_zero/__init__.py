@@ -5,6 +5,6 @@ Start with `plans`, which decides the next step of each workload. `controller` c
 cluster has a workload that opts in. Through `service_use`, the nodes and the API server tell the controller
 that a client is connecting to a Service.
 
-The index of the workloads that opt in is in `network/sleeping_workloads.py`, because the EndpointSlice
+The index of the workloads that opt in is in `../network/sleeping_workloads.py`, because the EndpointSlice
 controller needs it too.
 """

@@ -33,8 +33,8 @@ _PROBLEMS_MAX: Final = 3
 class DesiredCertificates:
     """The certificates that one Ingress or Gateway requests."""
 
-    # All hosts that the object names, even if it requests no certificate. They matter because only the first
-    # namespace that names a host can get a certificate for it (see `requesters.py`).
+    # All hosts that the object names, even if it requests no certificate. They matter because a host belongs
+    # to the namespace that named it earliest, and no other gets a certificate for it (see `requesters.py`).
     named_hosts: set[str] = field(default_factory=set)
     # AUTO, ACME or CLUSTER. It is "" if the object requests nothing.
     issuer: str = ""
@@ -133,10 +133,10 @@ def of_gateway(
     return _finish(desired, why_no_secret="no listener has the protocol HTTPS")
 
 
-def resolve_issuer(asked: str, hosts: Iterable[str]) -> str:
+def resolve_issuer(requested: str, hosts: Iterable[str]) -> str:
     """Resolves AUTO: to CLUSTER if all hosts are private names, and otherwise to ACME."""
-    if asked != https.AUTO:
-        return asked
+    if requested != https.AUTO:
+        return requested
     return https.CLUSTER if all(map(https.is_private_host, hosts)) else https.ACME
 
 

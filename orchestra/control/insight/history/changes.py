@@ -30,13 +30,14 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, Operation
 
 log = get_logger("insight")
 
-# Programs write these kinds and subresources constantly, so they are not recorded.
+# Automated clients write these kinds and subresources constantly, so such writes are not recorded.
 _ROUTINE_KINDS: Final = (kinds.EVENT, kinds.LEASE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
 _ROUTINE_SUBRESOURCES: Final = ("status", "binding")
 # A process records at most this many changes per second, and only counts the rest.
 CHANGES_PER_SECOND: Final = 200
 _BATCH_INTERVAL_SECONDS: Final = 0.5
-# A token bucket for computing the changed fields of updates: its burst size and its rate.
+# A token bucket limits how many updates are compared to find their changed fields. These are its size and
+# its refill rate. An update beyond the limit is recorded without its changed fields.
 _COMPARED_BURST: Final = 32
 _COMPARED_PER_SECOND: Final = 4
 # The fields of larger objects are not compared.
@@ -47,8 +48,10 @@ _UNSENT_MAX: Final = 1000
 
 class _RecordedChange(NamedTuple):
     time_ns: int
+    # The object's resourceVersion, as a number.
     revision: int
     user: str
+    # "Created", "Changed" or "Deleted".
     reason: str
     # The object that was written.
     subject: ObjectName
@@ -74,9 +77,9 @@ class ChangeRecorder(Plugin):
         # The number of changes that were dropped from the current batch because it was full.
         self._dropped = 0
         self._has_changes = asyncio.Event()
-        # The tokens for comparisons, and the monotonic time at which they were last refilled.
-        self._comparisons = float(_COMPARED_BURST)
-        self._compared_ns = clock.monotonic_ns()
+        # The token bucket for comparisons, and the monotonic time at which it was last refilled.
+        self._tokens = float(_COMPARED_BURST)
+        self._refilled_ns = clock.monotonic_ns()
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         return kind not in _ROUTINE_KINDS and subresource not in _ROUTINE_SUBRESOURCES
@@ -111,12 +114,12 @@ class ChangeRecorder(Plugin):
 
     def _may_compare(self) -> bool:
         now_ns = self._clock.monotonic_ns()
-        earned = (now_ns - self._compared_ns) / NS_PER_SECOND * _COMPARED_PER_SECOND
-        self._comparisons = min(_COMPARED_BURST, self._comparisons + earned)
-        self._compared_ns = now_ns
-        if self._comparisons < 1:
+        earned = (now_ns - self._refilled_ns) / NS_PER_SECOND * _COMPARED_PER_SECOND
+        self._tokens = min(_COMPARED_BURST, self._tokens + earned)
+        self._refilled_ns = now_ns
+        if self._tokens < 1:
             return False
-        self._comparisons -= 1
+        self._tokens -= 1
         return True
 
     async def run(self, send: Callable[[pb.HistoryPart], Awaitable[object]]) -> None:

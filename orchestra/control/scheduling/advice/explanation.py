@@ -63,7 +63,7 @@ class SchedulingExplanation:
     # The pod that the user has named, or else the first that gets no node, or else the subject's first pod.
     pod: core.Pod
     shape: PodShape
-    # The reasons that keep the pod off all nodes, such as scheduling gates or a quota.
+    # The reasons that hold the pod back whatever the node, such as scheduling gates or a quota.
     holds: Sequence[RejectionReason]
     # First the nodes that fit, by descending score. Then the others, the nearest first.
     nodes: Sequence[NodeExplanation]
@@ -72,11 +72,11 @@ class SchedulingExplanation:
     others: Sequence[NodeExplanation] = ()
     # For a pod that fits nowhere, a sentence on whether preemption would help.
     preemption: str = ""
-    # Maps a resource, such as "cpu", to how much of it the subject's running pods really use. It has only the
-    # resources for lack of which a node in `nearest` rejects the pod.
+    # Maps a resource, such as "cpu", to how much of it the subject's running pods really use. A resource is
+    # included only if a node in `nearest` has too little of it for the pod.
     uses: dict[str, MeasuredUsage] = field(default_factory=dict)
     advice: Sequence[Advice] = ()
-    # Whether the search for advice stopped at its work limit, and so may have missed a smaller change.
+    # Whether the search for advice gave up because it was too costly, and so may have missed better advice.
     is_cut_short: bool = False
 
     @property
@@ -104,6 +104,7 @@ def examine(model: SimulatedCluster, subject: SchedulingSubject, uid: str = "") 
         )
     with model.trial():
         outcome = simulate(model, subject)
+        # Only a DaemonSet replaces its pods node by node.
         is_daemon_set = subject.order is ReplacementOrder.BY_NODE
         others = _nodes_without_daemon(model, subject, outcome) if is_daemon_set else []
     requested_pod = requested_pod or next((pod for pod in subject.placed if pod.metadata.uid == uid), None)

@@ -34,7 +34,10 @@ def amount_text(resource: str, amount: int, *, round_up: bool = True) -> str:
 
 
 def abbreviated_list(names: Sequence[str], total: int = 0) -> str:
-    """Joins the first few names, as in `a, b, c and 7 more`. `total` also counts names not in `names`."""
+    """Joins the first few names, as in `a, b, c and 7 more`.
+
+    If `names` is only the beginning of a longer list, `total` is the length of that list.
+    """
     shown = list(names[:_NAMES_MAX])
     if omitted := max(total, len(names)) - len(shown):
         shown.append(f"{omitted} more")

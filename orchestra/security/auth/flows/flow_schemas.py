@@ -151,9 +151,9 @@ class FlowClassifier:
 
         @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
-            # A new machine that authenticates with a join token (Orchestra's bootstrap token) lacks the group
-            # system:authenticated. The group is added for this matching only. Otherwise such a machine would
-            # get the level `catch-all`, which rejects excess requests instead of queuing them.
+            # A machine that joins the cluster uses a join token (Orchestra's bootstrap token), whose user is
+            # not in system:authenticated. That group is added for this matching only. Otherwise the machine
+            # would get the level `catch-all`, which rejects excess requests instead of queuing them.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 

@@ -35,10 +35,11 @@ class ConfigChecker:
     """
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
+        # The temporary folder for the files of a check: check.cfg and the files that it refers to.
         self._scratch = folder / "check"
         # HAProxy's working directory during a check. It has a symbolic link to each file in `_scratch`.
-        # `_scratch` itself cannot be the working directory: `folder` is a link to a pod's volume, which may
-        # be in another mount namespace. getcwd(3), which HAProxy calls, fails in such a directory.
+        # `_scratch` itself cannot be the working directory: `folder` is a link to a volume of HAProxy's pod,
+        # which may be in another mount namespace. getcwd(3), which HAProxy calls, fails in such a directory.
         self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
         # Each checked configuration begins with the same `global` and `defaults` sections as the running
@@ -48,7 +49,7 @@ class ConfigChecker:
     async def rejected(self, snippets: Collection[str], pems: Collection[Pem]) -> dict[str, str]:
         """Returns HAProxy's reason for each rejection, by the snippet's text or the certificate's digest.
 
-        Raises: ProxyError if HAProxy rejects even a configuration without them, OSError.
+        Raises: ProxyError if HAProxy rejects even a configuration with no snippet or certificate; OSError.
         """
         sections = {snippet: f"backend b{number}\n{snippet}" for number, snippet in enumerate(snippets)}
         for pem in pems:

@@ -7,8 +7,9 @@ This runs in the spawner, the node's container runtime, which is the parent proc
 reads their pipes itself, so a container never waits for the agent (the node daemon, like the kubelet).
 
 To upgrade without stopping containers, the spawner saves the attributes of its `Serializable` objects and
-executes its new version, which restores them into objects from `empty()`. Renamed classes and attributes are
-saved under their old names, which `STATE_NAME` and `STATE_FIELDS` give.
+executes its new version. That version creates each object with `empty()`, and then restores its attributes.
+The saved names must not change between versions. So `STATE_NAME` is the former name of a renamed class, and
+`STATE_FIELDS` maps each renamed attribute to its former name.
 """
 
 from __future__ import annotations
@@ -51,8 +52,7 @@ class RotatingLogFile(Serializable):
         self._size = 0
         self._fd = -1
         self._inode = 0
-        # Bytes that could not be written, usually because the disk was full, and are not yet reported in the
-        # log.
+        # Bytes that were dropped, usually because the disk was full, and that the log does not mention yet.
         self.lost_bytes = 0
         if path:
             self._open()

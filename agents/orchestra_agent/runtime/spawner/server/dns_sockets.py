@@ -1,10 +1,10 @@
 """The sockets of the node's DNS server, which runs in the node agent.
 
 The spawner (the parent process of all containers) outlives the agent. It keeps the sockets open, so that
-queries wait in them while the agent restarts. After each start, the agent asks it for their descriptors.
+queries wait in them while the agent restarts. A newly started agent asks the spawner for their descriptors.
 
-The sockets do not use port 53, so that another resolver on the machine can. The agent's nftables rules
-redirect the pods' queries to them.
+The sockets leave port 53 free for another resolver on the machine. The agent's nftables rules redirect the
+pods' queries to the sockets' ports.
 """
 
 from __future__ import annotations

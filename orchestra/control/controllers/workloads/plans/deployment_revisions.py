@@ -30,7 +30,7 @@ _UNCOPIED_ANNOTATIONS = frozenset(
         REVISION_HISTORY,
         DESIRED_REPLICAS,
         MAX_REPLICAS,
-        # Orchestra can scale an idle Deployment to zero. This annotation then has the replicas to restore.
+        # When Orchestra scales an idle Deployment to zero, it saves the former replica count here.
         ASLEEP,
         "deprecated.deployment.rollback.to",
     )
@@ -174,6 +174,6 @@ def replica_sets_to_delete(
         for replica_set in alive[: max(0, len(alive) - limit)]
         if not replica_set.spec.replicas
         and not replica_set.status.replicas
-        # Otherwise `status.replicas` may be out of date.
+        # `status.replicas` can be trusted only if the status reflects the latest spec.
         and replica_set.metadata.generation <= replica_set.status.observedGeneration
     ]
