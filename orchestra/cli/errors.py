@@ -39,7 +39,7 @@ def format_error(error: Exception) -> list[str]:
 
 def _unescaped_lines(error: Exception) -> list[str]:
     if isinstance(error, Reported):
-        # Parts of the command have failed, and `lines` has a formatted message for each.
+        # A command raises this with error messages that it has already formatted for printing.
         return error.lines
     if isinstance(error, Invalid):
         subject = f'{error.kind} "{error.name}"' if error.kind else error.message.split(" is invalid", 1)[0]

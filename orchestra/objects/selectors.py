@@ -34,7 +34,7 @@ __all__ = [
 SELECTOR_LENGTH_MAX: Final = 32_768
 # Parsing a selector with more requirements would block the API server's event loop for too long.
 REQUIREMENTS_MAX: Final = 2000
-# A longer selector text is not cached, because its parsed form can take a megabyte of memory.
+# Longer texts are not cached, to limit memory: a very long selector can take a megabyte once parsed.
 _CACHED_LENGTH_MAX: Final = 1024
 # A selector gets an `_Index` if its number of requirements plus its number of values exceeds this.
 _UNINDEXED_SIZE_MAX: Final = 32
@@ -92,14 +92,14 @@ class Requirement:
 
 
 class _Index:
-    """The requirements of a long selector, by label key, so that a match costs one pass over the labels."""
+    """The requirements of a long selector by label key, so that a match need not check each of them."""
 
     def __init__(self, requirements: Iterable[Requirement]) -> None:
         self._required: set[str] = set()
         self._forbidden: set[str] = set()
         self._allowed_values: dict[str, set[str]] = {}
         self._excluded_values: dict[str, set[str]] = {}
-        # The strictest Gt and the strictest Lt, by key and operator.
+        # For each key, the Gt with the highest number and the Lt with the lowest, by (key, operator).
         self._bounds: dict[tuple[str, str], Requirement] = {}
         for term in requirements:
             self._add(term)
@@ -142,7 +142,7 @@ class Selector:
     """A label selector. Labels match if they meet every requirement. str() is the canonical text."""
 
     requirements: tuple[Requirement, ...] = ()
-    # If True, the selector matches no labels at all. It stands for a LabelSelector field that is unset.
+    # If True, `matches` is always False. Such a selector stands for a LabelSelector field that is unset.
     nothing: bool = False
     _index: _Index | None = field(default=None, init=False, compare=False, repr=False)
 

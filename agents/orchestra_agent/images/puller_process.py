@@ -46,7 +46,8 @@ class PullerJob:
         """Returns the puller's next message for this job. Raises: ImageFailure if it reports an error."""
         message = await self.inbox.get()
         if "error" in message:
-            error_type = NoSpaceForImage if message.get("is_full") else ImageFailure
+            is_disk_full = message.get("is_full")
+            error_type = NoSpaceForImage if is_disk_full else ImageFailure
             raise error_type(message["error"])
         return message
 
@@ -72,7 +73,7 @@ class PullerProcess:
         self._keep_until = 0.0
 
     def linger(self, seconds: float) -> None:
-        """Keeps the puller running for at least this long, because another job is likely."""
+        """Keeps the puller running for at least this long. Call it during a job if another job is likely."""
         self._keep_until = max(self._keep_until, asyncio.get_running_loop().time() + seconds)
 
     @contextlib.asynccontextmanager

@@ -18,8 +18,8 @@ log = get_logger("agent")
 SUFFIX: Final = ".damaged"
 # The most damaged files to keep in one folder. The oldest are deleted.
 _KEPT_MAX: Final = 8
-# The entries of the data directory that are checked at start. The agent and the spawner, the process that
-# starts containers, create them.
+# The entries of the data directory that are checked at start. They are created by the agent, or by the
+# spawner, the process that starts containers. The less obvious ones are:
 # - `kept`: the agent's copy of its pods and their configuration.
 # - `layer-trial`: scratch space in which the spawner tests whether overlayfs works.
 # - `mount-points`: empty files and folders, such as /proc, that are added to images as targets for mounts.

@@ -79,10 +79,10 @@ class Http2Stream:
         self.content_length_left: int | None = None
         # Output that waits for the flow-control windows or the socket. None if there is none.
         self.pending: PendingFrames | None = None
-        # The bytes buffered for this stream: `pending`, `reader_bytes`, and request headers of over 4 KiB. A
-        # server limits the sum over the streams of all its connections.
+        # The bytes buffered for this stream: `pending`, `reader_bytes`, and the request's headers if they
+        # exceed 4 KiB. A server limits the sum over the streams of all its connections.
         self.held_bytes = 0
-        # The received bytes that the application still buffers.
+        # The received bytes that wait in the application's buffer. They count toward `held_bytes`.
         self.reader_bytes = 0
         # Whether a WRITABLE event is due once `pending` has been sent.
         self.is_writer_waiting = False

@@ -36,8 +36,9 @@ class LockService:
     async def lock(self, request: pb.LockRequest) -> pb.LockResponse:
         """Returns once the caller has the lock. Locking again with the same lease succeeds at once.
 
-        Raises: EtcdError if the caller's lease expired while it waited. Without that check, two callers could
-        hold the lock at once.
+        Raises: EtcdError if the caller's lease expired while it waited. Its key is then gone, so another
+        caller may hold the lock.
+
         Source: Mutex.Lock of etcd 3.5.
         """
         # A request without a lease is granted a new one, with a random id.
@@ -57,6 +58,7 @@ class LockService:
                     failure=(Range(key), read_owner),
                 )
             )
+        # `range_result_at` returns the result of the operation at this index in the branch that ran.
         own_revision = (
             result.revision if result.succeeded else range_result_at(result, index=0).kvs[0].create_revision
         )

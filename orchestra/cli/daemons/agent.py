@@ -1,9 +1,9 @@
 """Implements `orchestra agent`, which runs a node: converts the flags to AgentSettings, and starts the agent.
 
 The agent is Orchestra's equivalent of the kubelet and kube-proxy, and a "master" is a control plane server. A
-"join string" is the output of `orchestra token create`: a bootstrap token together with the masters'
-addresses. `options` has an attribute with the value of each flag, and `given_flags` has the names of the
-flags that were set explicitly. Most imports are lazy, because agents run on machines with little memory.
+"join string" is the output of `orchestra token create`: a bootstrap token, the cluster CA's public key and
+the masters' addresses. `options` has an attribute for each flag's value, and `given_flags` names the flags
+that were set explicitly. Most imports are lazy, because agents run on machines with little memory.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ def run_agent_command(session: Session) -> int:
         from orchestra_agent.network.rootless import user_namespace
 
         options = sources.read().options
-        # -v is the verbosity. A reset logs one level more than a running agent.
+        # -v is the verbosity. A reset logs as if it were one higher.
         logging.configure(options.v + 1)
         # A rootless agent's pods create files under subordinate uids, which can be deleted only from within
         # a user namespace that maps those uids. This enters one, and does nothing for root.
@@ -70,9 +70,9 @@ def run_agent_command(session: Session) -> int:
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
-    # A master on this machine needs no credentials from processes of root or of its own Unix user. The agent
-    # relays other users' connections (as for port-forward), which must not get that access. This call marks
-    # the process, so that a master does require credentials from it.
+    # A master on this machine trusts local processes of root or of its own Unix user without credentials. But
+    # the agent also opens connections on behalf of other users, as for port-forward. So it tags its process
+    # as a relay, from which a master does require credentials.
     tag_as_relay(is_relay=True)
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
@@ -147,7 +147,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         registries=Path(options.registries).absolute(),
         manifest_dir=Path(options.manifest_dir).absolute() if options.manifest_dir else None,
         join=join,
-        # This lets a node without a join string get its certificate if all masters are at loopback addresses.
+        # Without a join string, request the node's certificate anyway if all masters have loopback addresses.
         joins_locally=True,
         reboot_command=_reboot_command(options),
         port_range=_port_range(options.port_range),
@@ -186,7 +186,10 @@ def _join_string(options: Any, given_flags: set[str]) -> JoinString | None:
 
 
 def _masters(options: Any, given_flags: set[str], join: JoinString | None) -> Sequence[str]:
-    """Returns the masters' addresses: from --master, else the join string, else the agent's last run."""
+    """Returns the masters' addresses: from --master, else the join string, else the agent's last run.
+
+    A node that joined without a token, at the default address of --master, keeps using that address.
+    """
     from orchestra_agent.masters.identity.files import IdentityFiles
 
     from_flag: list[str] = options.master
@@ -303,8 +306,8 @@ def _proxy_ports(values: list[str]) -> dict[int, int]:
     return found
 
 
+# If a flag has a `pair_separator` such as "=", the file of --config may write the list ["a=b"] as {a: b}.
 FLAGS = (
-    # The constants in this list are flags that other commands have too: --config, --network, and so on.
     CONFIG,
     Flag("name", "The node's name (default: the machine's host name).", check=_valid_name),
     Flag(
@@ -376,8 +379,9 @@ FLAGS = (
         check=parse_join_string,
     ),
     Flag("token", "The same as --join."),
-    # Unlike in Kubernetes, a pod that shares the node's network can be assigned a free port of the node in
-    # place of each of its containerPorts, so that replicas on one node do not collide.
+    # Where pods get no IP addresses of their own, as with --network=host, they share the node's network. The
+    # agent then picks a free port for each containerPort that has no hostPort, so that replicas on one node
+    # do not collide. This is an Orchestra feature, and not Kubernetes' `hostNetwork`.
     Flag(
         "port-range",
         "The range from which pods that share the node's network are assigned ports (FIRST-LAST).",

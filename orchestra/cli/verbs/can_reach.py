@@ -32,37 +32,37 @@ async def _can_reach(session: Session) -> int:
     if output_format and output_format not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
     port = parse_port(session.arguments[2])
-    # Holds the objects that are read, and the notes: caveats that are printed with the answer.
-    cluster = ReachabilityReader(session)
-    await cluster.read_nodes()
+    # Keeps the objects that it reads. It also collects "notes", the caveats that are printed with the answer.
+    reader = ReachabilityReader(session)
+    await reader.read_nodes()
     # This reads the API servers' addresses from the endpoints of the `kubernetes` Service.
-    await cluster.read_api_servers()
-    source = await resolve_party(cluster, session.arguments[0], is_source=True)
+    await reader.read_api_servers()
+    source = await resolve_party(reader, session.arguments[0], is_source=True)
     targets = await targets_of(
-        cluster, await resolve_party(cluster, session.arguments[1], is_source=False), port
+        reader, await resolve_party(reader, session.arguments[1], is_source=False), port
     )
     peers = [*source.ends, *(each.end for each in targets)]
-    await cluster.read_policies({end.namespace for end in peers if end.role is Role.POD})
-    await cluster.read_namespaces({end.namespace for end in peers if end.namespace})
-    # `source.version` is the IP version if the source is an address, and otherwise 0.
+    await reader.read_policies({end.namespace for end in peers if end.role is Role.POD})
+    await reader.read_namespaces({end.namespace for end in peers if end.namespace})
+    # `source.version` is 4 or 6 if SOURCE is an IP address, and otherwise 0.
     outcomes = evaluate_paths(
-        cluster, PathFinder(cluster.nodes, cluster.policies).between(source.ends, targets, source.version)
+        reader, PathFinder(reader.nodes, reader.policies).between(source.ends, targets, source.version)
     )
     if targets and not outcomes:
         if any(each.entry for each in targets):
             # "That node" is the one whose node port the client connects to. With externalTrafficPolicy Local,
             # the port leads nowhere unless one of the Service's pods runs on that node.
-            cluster.note("The two have no IP family in common, or that node has no endpoint of its own.")
+            reader.note("The two have no IP family in common, or that node has no endpoint of its own.")
         else:
-            cluster.note("The two have no IP family in common.")
+            reader.note("The two have no IP family in common.")
     # An end with the role OUTSIDE is an address outside the cluster.
     if any(each.service and not each.entry for each in targets) and source.ends[0].role is Role.OUTSIDE:
-        cluster.note("The answer assumes that the client has a route to an address of the service.")
+        reader.note("The answer assumes that the client has a route to an address of the service.")
     if output_format:
-        session.write(FORMATTERS[output_format](report_data(outcomes, cluster.notes)))
+        session.write(FORMATTERS[output_format](report_data(outcomes, reader.notes)))
     elif not session.options.quiet:
         # `printable` escapes the characters with which an object's content could control the terminal.
-        session.write(printable(report_text(outcomes, cluster.notes)))
+        session.write(printable(report_text(outcomes, reader.notes)))
     # The other answers are "no", "partly" (only some paths are allowed) and "unknown".
     return 0 if overall_answer(outcomes) == "yes" else 1
 

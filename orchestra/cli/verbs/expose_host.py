@@ -48,7 +48,7 @@ _ATTEMPTS_MAX = 5
 def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[tuple[str, str]]:
     """Returns the host and the path for each value of --host, without duplicates.
 
-    `path` and `issuer` are the values of --path and --certificate. Raises: UsageError.
+    `path` and `issuer` are the values of --path and --certificate, or "" if not given. Raises: UsageError.
     """
     found = []
     for text in hosts:
@@ -72,8 +72,8 @@ def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[
 def choose_http_port(ports: Sequence[core.ServicePort], wanted: str, owner: str) -> core.ServicePort:
     """Returns the port that HTTP requests should go to. `owner` names the ports' object in error messages.
 
-    `wanted` is the value of --port: a port number, a name, or a target port. If it is "", the port is
-    guessed.
+    `wanted` is the value of --port: a port number, a name or a target port, or "" to guess the port.
+
     Raises: OrchestraError unless exactly one port fits.
     """
     tcp = [each for each in ports if each.protocol in ("", "TCP")]
@@ -192,7 +192,7 @@ async def expose_host(
     others = [each for each in others if each not in replaced]
 
     async def write_ingress(*, dry_run: bool) -> tuple[networking.Ingress, str]:
-        """Creates or updates the Ingress. Returns it, and the word that describes the outcome."""
+        """Creates or updates the Ingress. Returns it, and "created", "configured" or "unchanged"."""
         for tries_left in reversed(range(_ATTEMPTS_MAX)):
             old = await _get_or_none(session, INGRESS, namespace, name)
             base = old or networking.Ingress(metadata=meta.ObjectMeta(namespace=namespace, name=name))

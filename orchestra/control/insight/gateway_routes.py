@@ -33,6 +33,7 @@ class _Listener(NamedTuple):
 class _Parent(NamedTuple):
     """A parentRef of an HTTPRoute whose Gateway has accepted the route."""
 
+    # The Gateway's namespace and name.
     gateway: Key
     # The sectionName and the port select listeners. The values "" and 0 select all.
     section: str
@@ -45,7 +46,7 @@ class _RouteInfo(NamedTuple):
     parents: list[_Parent]
     # It is [""] for a route without hostnames.
     hostnames: list[str]
-    # Maps the name of a backend Service in the route's namespace to the first URL path that is routed to it.
+    # Maps the name of each backend Service in the route's namespace to the first of its paths in spec.rules.
     paths: dict[str, str]
 
 
@@ -55,9 +56,15 @@ def _parse_listeners(gateway: Json) -> list[_Listener]:
     for address in (str(each["value"]) for each in gateway.get("status", {}).get("addresses", ())[:1]):
         for each in gateway["spec"]["listeners"]:
             if each["protocol"] in ("HTTP", "HTTPS"):
-                named = str(each["name"]), str(each.get("hostname", "")), int(each["port"])
-                host = f"[{address}]" if ":" in address else address
-                found.append(_Listener(*named, each["protocol"] == "HTTPS", host))
+                found.append(
+                    _Listener(
+                        name=str(each["name"]),
+                        hostname=str(each.get("hostname", "")),
+                        port=int(each["port"]),
+                        has_tls=each["protocol"] == "HTTPS",
+                        address=f"[{address}]" if ":" in address else address,
+                    )
+                )
     return sorted(found, key=lambda listener: not listener.has_tls)
 
 
@@ -91,6 +98,7 @@ class GatewayRoutes:
     def __init__(self, objects: ObjectStore, changed: Callable[[str], None]) -> None:
         self._objects = objects
         self._changed = changed
+        # Set once `run` has indexed the existing objects.
         self.synced = asyncio.Event()
         self._gateways: dict[Key, list[_Listener]] = {}
         # By namespace, then name.

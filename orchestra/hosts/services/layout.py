@@ -21,7 +21,7 @@ FLAG_VARIABLE_PREFIXES = {MASTER: "ORCHESTRA_MASTER_", AGENT: "ORCHESTRA_AGENT_"
 
 # A process that sends no watchdog notification (sd_notify) for this long is aborted and restarted.
 WATCHDOG_SECONDS = 60
-# How long a process may take to become ready. A Raspberry Pi may have a large store to read.
+# How long a process may take to become ready. A master on a Raspberry Pi may have a large database to load.
 START_SECONDS = 300
 # How long a process may take to stop. An agent asks the service manager for more time (EXTEND_TIMEOUT_USEC)
 # if its --shutdown-grace-period needs it.
@@ -51,8 +51,8 @@ class ServiceLayout:
         self.unit = root / f"etc/systemd/system/{name}.service"
         self.init_script = root / f"etc/init.d/{name}"
         self.cron = root / f"etc/cron.d/{name}"
-        # Without systemd, a process of Orchestra (`supervisor.py`) runs the service and restarts it. Only it
-        # uses these files: its state, its sd_notify socket, the service's log, and the previous, rotated log.
+        # Without systemd, Orchestra's own supervisor (`supervisor.py`) runs the service and restarts it. Only
+        # then do these exist: the supervisor's state and sd_notify socket, and the current and previous log.
         self.state = root / f"run/{name}.state"
         self.socket = root / f"run/{name}.notify"
         self.log = root / f"var/log/{name}.log"

@@ -60,6 +60,7 @@ def _variable(name: str) -> tuple[str, str]:
 
 
 def _address(text: str) -> Address | None:
+    """Parses an IP address, or returns None. An address such as ::ffff:10.0.0.1 is converted to IPv4."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
@@ -78,6 +79,7 @@ def _exempts(entry: str, host: str, address: Address | None, port: str) -> bool:
         entry = parts[1] or parts[2] or ""
         if parts[3] not in ("", port):
             return False
+    # An IP address matches only the same address, and never a domain. An empty entry matches nothing.
     if not entry or address is not None or _address(entry) is not None:
         return address is not None and address == _address(entry)
     with contextlib.suppress(UnicodeError):

@@ -101,7 +101,7 @@ class ListView(Sequence[Any]):
 
 
 class Lazy(MapView):
-    """An object whose fields are computed at first use, once: the `variables` of an admission policy.
+    """The map `variables` of an admission policy. Each variable is computed once, at its first use.
 
     `functions` maps each variable's name to a function that evaluates its expression. An EvalError from that
     function is cached, and raised at each use of the variable. Other exceptions propagate and are not cached.
@@ -117,7 +117,7 @@ class Lazy(MapView):
         if key not in self._functions:
             return default
         if key not in self._computed:
-            # If the field's expression refers to the field itself, that nested call finds this error.
+            # If the variable's expression refers to the variable itself, that nested call finds this error.
             self._computed[key] = EvalError(f"the variable {key} depends on itself")
             try:
                 self._computed[key] = self._functions[key]()
@@ -138,7 +138,7 @@ class Lazy(MapView):
         return len(self._functions)
 
 
-# The kind of each Python type. `kind_of` adds other classes as it meets them.
+# Maps each Python class to the name of its CEL type. `kind_of` caches its results for other classes here.
 _KINDS: Final[dict[type, str]] = {
     bool: "bool",
     int: "int",
@@ -247,7 +247,7 @@ def equal_maps(run: EvalRun, left: Mapping[Any, Any], right: Mapping[Any, Any]) 
     if len(left) != len(right):
         return False
     for key in left:
-        run.charge_work(2)
+        run.charge_work(2)  # The key and the value.
         left_value = left.get(key, ABSENT)
         right_value = lookup(right, key)
         # Even `left_value` can be ABSENT: the MapView of a JSON object lists a key whose value is null, but

@@ -18,7 +18,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Event": {
         "": "A report of something that happened to an object. Events are deleted after an hour.",
@@ -51,7 +51,7 @@ class EventStrategy(Strategy[core.Event]):
     name_syntax = "path_segment"
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
-    # Unlike for most kinds, the output of `orchestra describe` has no "Events:" section.
+    # `orchestra describe event` does not end with the usual "Events:" section about the described object.
     describes_events = "never"
     docs = DOCS
 

@@ -76,7 +76,7 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
 
         for key in sorted(WARNING_BY_DEPRECATED_LABEL.keys() & obj.scheduling.nodeSelector):
             yield Violation("scheduling.nodeSelector", WARNING_BY_DEPRECATED_LABEL[key])
-        # A handler that no node provides gets a warning.
+        # This warns if Orchestra's container runtime does not support the handler.
         if warning := handler_warning(obj.handler):
             yield Violation("handler", warning)
 

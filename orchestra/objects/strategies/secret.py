@@ -17,7 +17,7 @@ from orchestra.objects.validation.config_data import BYTES_MAX, check_immutable,
 from orchestra.objects.validation.violations import FieldErrors, WarningWithoutPath
 from orchestra.pb import core
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `orchestra explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "Secret": {
         "": "Confidential data for pods: passwords, keys, certificates.",
@@ -126,7 +126,7 @@ def _validate_required_keys(errors: FieldErrors, secret: core.Secret) -> None:
 
 def _is_json_object_or_null(value: bytes) -> bool:
     try:
-        # This is like `json.loads`, but a worker thread that parses a large value lets other threads run.
+        # This is like `json.loads`, but in a worker thread it does not hold the GIL for a whole large value.
         return isinstance(large_json.loads(value), dict | None)
     except (ValueError, RecursionError):
         return False

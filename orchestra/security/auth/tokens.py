@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import UsageError
 from orchestra.base.lazy_patterns import lazy_pattern
 
-# 5 bytes for the ID, and 20 for the secret.
+# The random bytes in a token. The first 5 become the ID (8 characters), and the other 20 the secret.
 TOKEN_RANDOM_BYTES: Final = 25
 # The environment variable for the join string. Unlike a flag, it does not appear in the process list.
 JOIN_VARIABLE: Final = "ORCHESTRA_JOIN"

@@ -1,10 +1,10 @@
-"""The interfaces that the ingress proxy needs from the rest of the node agent to run HAProxy in static pods.
+"""The interfaces that the package `ingress` needs from the rest of the node agent.
 
-The ingress proxy is the node's HTTP proxy for Ingresses and Gateways. Its "routes" are the rules by which it
-forwards requests.
+That package manages the node's HTTP proxy for Ingresses and Gateways, which is HAProxy in a static pod. The
+"routes" are the rules by which the proxy forwards requests.
 
-The package `pods` implements these protocols, and `daemon/parts.py` passes its objects to the proxy. The
-proxy cannot import those classes, because its package, `network`, must not depend on `pods`.
+The package `pods` implements these protocols, and `daemon/parts.py` passes its objects in. `ingress` cannot
+import those classes, because it is part of `network`, which must not depend on `pods`.
 """
 
 from collections.abc import Callable, Iterator
@@ -18,10 +18,9 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 
-# Returns the node's routes in serialized form.
 _SerializeRoutes = Callable[[], bytes]
-# Stores the node's routes on disk, so that the agent has them after a restart. None means there are no
-# routes.
+# Stores the node's routes on disk, so that the agent has them after a restart. Its argument is a function
+# that returns the serialized routes. If the node has no routes, the argument is None.
 SaveRoutes = Callable[[_SerializeRoutes | None], None]
 
 

@@ -45,7 +45,7 @@ class _Tree:
             code += 1
         # The transition table, indexed by `node << 4 | bits`. None marks an entry that is not computed yet.
         self.steps: list[_Step | None] = [None] * (len(self._children) * 16)
-        # The nodes at which a string may end: after up to seven 1-bits of padding.
+        # The nodes at which a string may end: the root, and those reached by up to seven 1-bits of padding.
         self.ends = {0}
         node = 0
         for _ in range(7):
@@ -65,16 +65,16 @@ class _Tree:
 
     def step(self, node: int, bits: int) -> _Step:
         """Follows four bits from a node, and records the result in `steps`."""
-        at = node
+        current = node
         symbol = b""
         for shift in (3, 2, 1, 0):
-            at = self._children[at][bits >> shift & 1]
-            if at < 0:
-                if ~at == _EOS:
+            current = self._children[current][bits >> shift & 1]
+            if current < 0:
+                if ~current == _EOS:
                     raise HpackError("a string contains the end-of-string symbol")
-                symbol = bytes((~at,))
-                at = 0
-        step = self.steps[node << 4 | bits] = (at, symbol)
+                symbol = bytes((~current,))
+                current = 0
+        step = self.steps[node << 4 | bits] = (current, symbol)
         return step
 
 

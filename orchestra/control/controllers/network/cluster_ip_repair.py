@@ -76,7 +76,7 @@ class ClusterIpsReconciler:
         """Allocates the cluster IPs that the Service lacks, and frees the records that it does not use."""
         service = self._services.get(*key)
         records = self._records.by_index(_BY_HOLDER, "/".join(key))
-        # The Service's cluster IPs, spelled like the names of their records.
+        # The Service's cluster IPs in canonical notation. A record's name is its address in that notation.
         ips_before = addresses_of(service)
         is_consistent = set(ips_before) == {record.metadata.name for record in records}
         # `is_complete` means that the Service lacks none of the ipFamilies and cluster IPs that it needs.
@@ -91,6 +91,7 @@ class ClusterIpsReconciler:
         try:
             repaired = await unless_gone(self._objects.repair_cluster_ips(*key))
         except Forbidden as error:
+            # No address could be allocated.
             if service is not None:
                 self._recorder.record(service, "Warning", "ClusterIPNotAllocated", error.message)
             return ReconcileResult(requeue_after_ns=_ALLOCATION_RETRY_NS)

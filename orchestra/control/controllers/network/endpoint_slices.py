@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 # The name of the index of slices by `NAMESPACE/NAME` of their Service.
 BY_SERVICE = "service"
 
-# The burst size of the rate limit, in seconds of the sustained rate.
+# The rate limit allows a burst of this many seconds' worth of writes.
 _BURST_SECONDS: Final = 5
 # The rate limit delays a pod change until at most this long after the last write of the Service's slices.
 # It does not delay the change of a pod that stops being ready or is deleted, unless the pod's node is cut
@@ -145,8 +145,9 @@ class EndpointSlicesReconciler:
         self._rate_limiter = TokenBucketLimiter(
             context.settings.slice_writes_per_second, _BURST_SECONDS, _DELAY_NS_MAX
         )
-        # A second rate limit, which applies only while very many pods in the cluster are changing. It delays
-        # a write by up to 30 seconds more, but only if `can_wait` in `reconcile` is true.
+        # A second rate limit. It applies only while `bursts.is_active`, which means that very many pods in
+        # the cluster are changing. It delays a write by up to 30 seconds more, if `reconcile` finds that the
+        # write can wait.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._scale_to_zero_index = scale_to_zero_index
         scale_to_zero_index.on_slices_outdated = self._queue_full_plan
@@ -187,13 +188,13 @@ class EndpointSlicesReconciler:
         return list(keys)
 
     def _queue_full_plan(self, key: Key) -> None:
-        """Queues a Service for a full plan."""
         self._pending.pop(key, None)
         self._burst_throttle.forget(key)
         self.queue.add(key)
 
     def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         key = key_of(latest(old, new))
+        # Slices are maintained only for a Service that has a selector and is not of the type ExternalName.
         selecting = new if new is not None and needs_managed_slices(new) else None
         self._selectors.set(key, NOTHING if selecting is None else selector_from_map(selecting.spec.selector))
         if self._zone_capacities is not None and (
@@ -256,8 +257,8 @@ class EndpointSlicesReconciler:
         if service.metadata.HasField("deletionTimestamp") or not needs_managed_slices(service):
             return DONE
         pending = self._pending.setdefault(key, _PendingChanges())
-        # `selected_by` returns those of the Service's workloads that may scale to zero. If there is one, the
-        # slices get a full plan, and are never delayed.
+        # Whether the Service selects the pods of a workload that may scale to zero. If so, its slices always
+        # get a full plan, and are never delayed.
         may_scale_to_zero = any(self._scale_to_zero_index.selected_by(key))
         versions = _resource_versions(service, slices)
         # Whether only pods have changed since the slices were last up to date.
@@ -334,6 +335,7 @@ class EndpointSlicesReconciler:
         )
 
     def _zone_cpus(self, service: core.Service) -> dict[str, int] | None:
+        """Returns the allocatable millicores by zone, or None if a node has no zone or no allocatable CPU."""
         if self._zone_capacities is None:
             from orchestra.control.controllers.network.topology_hints import ZoneCapacities
 

@@ -1,7 +1,7 @@
 """Creates the built-in StorageClasses `local` and `replicated`, and recreates them if they are deleted.
 
 Both use Orchestra's built-in provisioner, which keeps a volume in a folder on one node. With `replicated` the
-volume is also copied to another node at intervals, and fails over to that copy if its node is lost.
+volume is also copied to a second node at intervals. If the first node is lost, the copy takes over.
 
 A class that exists is never changed, so a user's edits stay.
 """

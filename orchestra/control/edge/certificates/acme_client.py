@@ -7,9 +7,8 @@ library makes blocking calls, and because the library's memory is freed when tha
 Each call is one line of JSON on the child's standard input, and its answer is one line on the child's
 standard output.
 
-The error messages here are fragments, to which the caller adds a prefix that names the ACME server. An
-example is "cannot use the authority NAME: it has not answered within 150 s". In them, "its client" is the
-child process.
+The error messages here continue a sentence that the caller begins with "cannot use the authority NAME: ". So
+"it" in a message is the ACME server, and "its client" is the child process.
 """
 
 import asyncio

@@ -41,9 +41,9 @@ class PathType(Enum):
 
 
 class RouteRule(NamedTuple):
-    """One path of an Ingress, or one match of a route's rule."""
+    """One path of an Ingress, or one entry in the `matches` of an HTTPRoute's or a GRPCRoute's rule."""
 
-    # The host names as the object has them. "" stands for all.
+    # The host names that the rule applies to. They may be wildcards, and "" stands for all hosts.
     hosts: tuple[str, ...]
     path: str
     path_type: PathType
@@ -188,4 +188,5 @@ def match_rule(rule: RouteRule, rank_of_host: int, path: str) -> RuleMatch | Non
     if not matches:
         return None
     rank = rank_of_host, not rule.is_default, rule.path_type is PathType.EXACT, len(prefix.rstrip("/"))
-    return RuleMatch(rank, rule.path_type is not PathType.PATTERN and not rule.is_conditional)
+    is_certain = rule.path_type is not PathType.PATTERN and not rule.is_conditional
+    return RuleMatch(rank, is_certain)

@@ -59,7 +59,7 @@ class _StoreReader:
         self._permissions = permissions
 
     async def _require(self, attributes: Attributes) -> None:
-        """Raises Forbidden unless the caller may make a request with these authorization attributes."""
+        """Raises Forbidden unless the caller may make the request that `attributes` describes."""
         if not await self._permissions.has(attributes):
             raise Forbidden(f"you may not {attributes.verb} {attributes.resource}")
 
@@ -67,7 +67,7 @@ class _StoreReader:
         return await asyncio.gather(*requests)
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
-        # The simulation requires the permission to list the kind, even for a single object.
+        # The permission to list the kind is required even for a single object.
         await self._require(listing(kind, namespace))
         return await self._objects.get(kind, namespace, name)
 
@@ -101,8 +101,9 @@ async def advise(
     """
     reader = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
     try:
-        # `files` would name the YAML file of a pod that is not in the cluster yet. `may_write` would allow
-        # dry-run creates. `compute` runs the CPU-intensive steps in a thread, one at a time per `queue_name`.
+        # `files` is empty because the pod comes from the cluster, and not from a manifest file. `may_write`
+        # would allow dry-run creates. `compute` runs each CPU-intensive step in a thread, and all steps in
+        # the queue "insight" run one at a time.
         (result,) = await explain_scheduling(
             reader, [pod], files={}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )

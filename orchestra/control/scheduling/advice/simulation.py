@@ -97,9 +97,9 @@ def preempt(
             if occupant_shape := model.view.placed_shape(each.metadata.uid):
                 namespace_budgets = model.budgets[each.metadata.namespace]
                 budgets = [budget for budget in namespace_budgets if selected_pods(budget, [each])]
-                found.append(
-                    preemption.make_occupant(each, occupant_shape, budgets, is_bound=bool(each.spec.nodeName))
-                )
+                # Preempting a pod that is not bound to the node yet counts as harmless.
+                is_bound = bool(each.spec.nodeName)
+                found.append(preemption.make_occupant(each, occupant_shape, budgets, is_bound=is_bound))
         return found
 
     # No placed pod has a priority below `lowest_priority`.
@@ -117,10 +117,10 @@ def simulate(
     """
     # `subject.placed` has the pods that match the subject's current template and already have a node.
     outcome = SimulationResult(len(subject.placed))
+    # A step is one pod that needs a node. In a rollout, `step.before` has the uids of the old pods that are
+    # deleted before it is placed, and `step.after` of those that are deleted afterwards.
     for step in subject.steps():
         uid = step.pod.metadata.uid
-        # A step is one pod that needs a node. In a rollout, `step.before` has the uids of the old pods that
-        # are deleted before it is placed, and `step.after` of those that are deleted afterwards.
         for leaving in step.before:
             model.set_pod(leaving, pod=None)  # Removes the pod from the model.
         if model.view.node_of(uid):
@@ -134,8 +134,8 @@ def simulate(
             outcome.placements.append(placement)
             continue
         outcome.stuck = outcome.stuck or step.pod
-        # BY_NODE means a DaemonSet, whose pods are independent. For other workloads, the first stuck pod ends
-        # the simulation.
+        # Only a DaemonSet replaces its pods BY_NODE, and they do not depend on each other. For any other
+        # workload, the first stuck pod ends the simulation.
         if subject.order is not ReplacementOrder.BY_NODE:
             break
     return outcome
