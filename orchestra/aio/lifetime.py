@@ -21,7 +21,7 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
     async def run() -> int:
         stop = asyncio.Event()
         loop = asyncio.get_running_loop()
-        # If systemd's watchdog is enabled, this makes the loop send it keep-alive messages; see sd_notify(3).
+        # If systemd's watchdog is enabled, the loop will send keep-alives to systemd; see sd_notify(3).
         notify.attach(loop)
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, stop.set)

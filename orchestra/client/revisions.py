@@ -40,7 +40,7 @@ class Lister(Protocol):
     """An object with a `list` method like that of `Client`."""
 
     async def list(self, kind: Kind, namespace: str, /, *, labels: str = "", limit: int = 0) -> Any:
-        """Returns a page with `items` and `continue_`. Raises: ApiError."""
+        """Returns a page: the objects in `items`, the continue token in `continue_`. Raises: ApiError."""
         ...
 
 
@@ -69,7 +69,7 @@ async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision
     owned = owned_revisions(obj, (await client.list(CONTROLLER_REVISION, namespace, labels=labels)).items)
     revisions = []
     for each in owned:
-        # This is None if the ControllerRevision's `data` has no valid pod template.
+        # `template` is None if the ControllerRevision's `data` has no valid pod template.
         template = template_in(each)
         if template is not None:
             revisions.append(Revision(each.revision, template, each))

@@ -1,7 +1,6 @@
-"""Routes each plain HTTP request on a master's port to the image registry, the dashboard or the REST API.
+"""Routes each non-gRPC request on a master's port to the image registry, the dashboard or the REST API.
 
-A master is a control plane server. `run.py` registers `HttpDispatcher.answer` with the master's API server,
-which calls that method for every request that is not a gRPC call.
+A master is a control plane server. `run.py` registers `HttpDispatcher.answer` with the master's API server.
 """
 
 from collections.abc import Callable
@@ -22,9 +21,9 @@ if TYPE_CHECKING:
 class HttpDispatcher:
     """Dispatches HTTP requests by path. The REST API and the dashboard are imported at their first request.
 
-    `backend` is the master's open key-value store. `backend.gate` is the object that authenticates and
-    authorizes requests. `registry` is the image registry that is built into each master. `server` is a
-    function because the API server is created after this object.
+    `backend` has the master's key-value store, and a `gate` that authenticates and authorizes requests.
+    `registry` is the image registry that is built into each master. `server` is a function because the API
+    server is created after this object.
     """
 
     def __init__(
@@ -74,7 +73,7 @@ class HttpDispatcher:
             self._rest.add_metrics(metrics)
 
     def stop(self) -> None:
-        """Ends the streams of the REST API."""
+        """Ends the REST API's streaming responses, such as watches, which would delay the shutdown."""
         if self._rest is not None:
             self._rest.stop()
 

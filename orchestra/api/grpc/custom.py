@@ -1,8 +1,8 @@
 """Converts custom objects between the messages of the Objects gRPC service and their stored form.
 
-A custom object's *content* is all of its fields except apiVersion, kind and metadata. The store keeps the
-content as JSON. In the API's message `CustomObject` it is either JSON text (the field `json`) or a protobuf
-Struct (the field `fields`), as the client chooses.
+A custom object's *content* is all of its fields except apiVersion, kind and metadata. The stored form is the
+message `custom.CustomObject`, which keeps the content as JSON. In the service's `api.CustomObject` it is
+either JSON text (the field `json`) or a protobuf Struct (the field `fields`), as the client chooses.
 
 `request_info.py` imports this module at the first request for a custom kind. The base class in
 `representation.py` documents the methods that are overridden here.
@@ -46,8 +46,8 @@ T = TypeVar("T")
 class CustomRepresentation(ObjectRepresentation):
     """The representation of one served version of a custom kind, for one request.
 
-    Writes of custom objects always get Kubernetes' full validation. This gRPC service is more lenient only
-    with built-in kinds.
+    Writes of custom objects always get Kubernetes' full validation, whereas for built-in kinds this gRPC
+    service turns some validation errors into warnings.
     """
 
     version: CustomVersion
@@ -130,7 +130,8 @@ class CustomRepresentation(ObjectRepresentation):
 
     def _refuse_unknown(self, content: dict[str, Any], name: str) -> None:
         """Prunes `content` in place, and raises Invalid with one violation for each unknown field."""
-        if unknown := [each for each in self.version.schema.prune(content) if each.reason == UNKNOWN]:
+        problems = self.version.schema.prune(content)
+        if unknown := [each for each in problems if each.reason == UNKNOWN]:
             raise invalid(self.kind.kind, name, [each.violation() for each in unknown])
 
     async def encode_write_result(self, obj: ApiObject) -> bytes:
@@ -150,7 +151,7 @@ class CustomRepresentation(ObjectRepresentation):
 
     async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
         # `event.forms` is a cache of the event's encodings, so all watches with this key share the work.
-        # `serial` is a unique number of this API version. A reloaded CustomResourceDefinition gets new ones.
+        # `serial` identifies this version object, which is replaced when its CRD is reloaded.
         key = f"grpc {self.version.serial} {self._as_struct}"
         missing = [event for event in events if key not in event.forms]
         for event, encoded in zip(

@@ -49,7 +49,7 @@ async def object_named(session: Session, argument: str, namespace: str = "") -> 
     Raises: UsageError, ApiError; Reported if there is no such pod but a workload of that name.
     """
     type_and_name = argument if "/" in argument else f"pod/{argument}"
-    # This parses the argument, and raises an error if TYPE is a custom resource.
+    # This parses the argument into `targets`, a list of (kind, name). It raises if TYPE is a custom resource.
     selection = await select_built_in(session, [type_and_name])
     kind, name = selection.targets[0]
     namespace = (namespace or session.namespace) if kind.namespaced else ""
@@ -94,8 +94,8 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
         from orchestra.client.proxy_target import service_slices
 
         with suppress(Forbidden):
-            # `are_connections_held` is true if the Service's workload is sleeping or still waking. It reads
-            # that from the Service's EndpointSlices.
+            # While a workload sleeps or is waking, Orchestra holds connections to its Service until a pod is
+            # ready. The Service's EndpointSlices show whether that is so.
             if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{message}: they sleep, and wake at a connection")
     return OrchestraError(message)

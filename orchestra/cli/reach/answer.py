@@ -94,8 +94,8 @@ class ConnectionGroup:
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
     # `api_servers` is needed because Orchestra treats an egress rule for port 443 or 6443 of an API server as
-    # also allowing the port on which that server really listens. `pods` would serve only to look up endpoints
-    # by IP address, and the paths already have their endpoints.
+    # also allowing the port on which that server really listens. The evaluator uses `pods` only to find the
+    # pod that has an IP address. It can be empty here, because the paths already identify their pods.
     evaluator = PolicyEvaluator(
         cluster.policies, pods=(), namespaces=cluster.namespaces, api_servers=cluster.api_servers
     )
@@ -106,18 +106,18 @@ def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[C
             cluster, "ingress", evaluator.verdict(path.arriving).ingress, path.arriving
         )
         key = egress, ingress, path.arriving.protocol, path.arriving.port, _describe_route(path)
-        outcome = found.setdefault(key, ConnectionGroup(*key))
-        outcome.sources.update(dict.fromkeys(map(_name, path.sources)))
-        outcome.destinations.update(dict.fromkeys(_name(each.end) for each in path.targets))
-        outcome.versions.add(path.arriving.version)
+        group = found.setdefault(key, ConnectionGroup(*key))
+        group.sources.update(dict.fromkeys(map(_name, path.sources)))
+        group.destinations.update(dict.fromkeys(_name(each.end) for each in path.targets))
+        group.versions.add(path.arriving.version)
     # A pod's connection to itself is shown only if there is no other connection.
     others = [each for each in found.values() if each.egress.reason != Reason.SAME_POD]
     return sorted(others or found.values(), key=lambda each: each.passes is not False)
 
 
-def overall_answer(outcomes: Sequence[ConnectionGroup]) -> str:
+def overall_answer(groups: Sequence[ConnectionGroup]) -> str:
     """Returns `yes`, `no`, `partly` or `unknown`."""
-    verdicts = {each.passes for each in outcomes}
+    verdicts = {each.passes for each in groups}
     if {True, False} <= verdicts:
         return "partly"
     if None in verdicts:
@@ -125,11 +125,11 @@ def overall_answer(outcomes: Sequence[ConnectionGroup]) -> str:
     return "yes" if True in verdicts else "no"
 
 
-def report_text(outcomes: Sequence[ConnectionGroup], notes: Iterable[str]) -> str:
+def report_text(groups: Sequence[ConnectionGroup], notes: Iterable[str]) -> str:
     """Returns the report as text. Its first line is the result of `overall_answer`."""
-    lines = [overall_answer(outcomes)]
-    versions = set().union(*(each.versions for each in outcomes))
-    for each in outcomes:
+    lines = [overall_answer(groups)]
+    versions = set().union(*(each.versions for each in groups))
+    for each in groups:
         family = "".join(f", over IPv{version}" for version in each.versions if each.versions != versions)
         lines += ["", f"From:     {_abbreviated(each.sources)}"]
         lines.append(f"To:       {_abbreviated(each.destinations)}, port {each.port}/{each.protocol}{family}")
@@ -145,7 +145,7 @@ def report_text(outcomes: Sequence[ConnectionGroup], notes: Iterable[str]) -> st
     return "\n".join(lines) + "\n"
 
 
-def report_data(outcomes: Sequence[ConnectionGroup], notes: Iterable[str]) -> dict[str, Any]:
+def report_data(groups: Sequence[ConnectionGroup], notes: Iterable[str]) -> dict[str, Any]:
     """Returns the report for `-o json` and `-o yaml`."""
     connections = [
         {
@@ -159,9 +159,9 @@ def report_data(outcomes: Sequence[ConnectionGroup], notes: Iterable[str]) -> di
             "egress": _direction_data(each.egress),
             "ingress": _direction_data(each.ingress),
         }
-        for each in outcomes
+        for each in groups
     ]
-    answer = overall_answer(outcomes)
+    answer = overall_answer(groups)
     return {"answer": answer, "allowed": answer == "yes", "connections": connections, "notes": list(notes)}
 
 
@@ -241,14 +241,14 @@ def _explain_direction(
     # `pod` is the endpoint whose policies apply, and `other` is the endpoint that their rules must match.
     ends = connection.source, connection.destination
     pod, other = ends if direction == "egress" else ends[::-1]
-    pod_role = "source" if direction == "egress" else "destination"
-    plain = {
+    pod_end = "source" if direction == "egress" else "destination"
+    exemptions = {
         Reason.NO_POD: "policies limit only pods with a network of their own",
         Reason.SAME_POD: "a pod always reaches itself",
         Reason.OWN_NODE: "a node always reaches its own pods",
     }
-    if side.reason in plain:
-        return DirectionVerdict(True, side.reason, (plain[side.reason],), side)
+    if side.reason in exemptions:
+        return DirectionVerdict(True, side.reason, (exemptions[side.reason],), side)
     # The user may not read the policies of the namespaces in `hidden_policies`, nor the labels of those in
     # `hidden_labels`.
     if pod.namespace in cluster.hidden_policies:
@@ -256,7 +256,7 @@ def _explain_direction(
             None, "Forbidden", (f"you may not list the policies of namespace {pod.namespace}",), side
         )
     if side.reason is Reason.NOT_ISOLATED:
-        return DirectionVerdict(True, side.reason, (f"no {direction} policy selects the {pod_role}",), side)
+        return DirectionVerdict(True, side.reason, (f"no {direction} policy selects the {pod_end}",), side)
     if other.namespace in cluster.hidden_labels and _needs_labels(side, direction):
         why = f"it depends on the labels of namespace {other.namespace}, which you may not read"
         return DirectionVerdict(None, "Forbidden", (why,), side)
@@ -267,9 +267,9 @@ def _explain_direction(
         )
     names = _abbreviated((each.metadata.name for each in side.policies), _LISTED_MAX)
     selects = f"policy {names} selects" if len(side.policies) == 1 else f"policies {names} select"
-    lines = [f"{selects} the {pod_role}, and no rule allows this"]
+    lines = [f"{selects} the {pod_end}, and no rule allows this"]
     if side.best_rule is None:
-        lines = [f"{selects} the {pod_role}, with no {direction} rule at all"]
+        lines = [f"{selects} the {pod_end}, with no {direction} rule at all"]
     else:
         lines.append(
             f"nearest: {_rule_name(side.best_rule, direction)} allows {_rule_text(side.best_rule, direction)}"
@@ -278,7 +278,7 @@ def _explain_direction(
             f"but {miss}" for miss in _mismatches(cluster, side.best_rule, direction, other, connection)
         ]
     node = cluster.nodes.get(pod.node)
-    # This is why the node cannot enforce NetworkPolicies, or "" if it can.
+    # Why the node cannot enforce NetworkPolicies, or "" if it can.
     why = why_no_policies(node) if node is not None else ""
     if why:
         return DirectionVerdict(
@@ -329,11 +329,8 @@ def _peer_text(peer: networking.NetworkPolicyPeer, policy_namespace: str) -> str
     if peer.HasField("ipBlock"):
         exceptions = _abbreviated(getattr(peer.ipBlock, "except"), _LISTED_MAX)
         return f"{peer.ipBlock.cidr} except {exceptions}" if exceptions else peer.ipBlock.cidr
-    pods = (
-        "all pods"
-        if selector_from(peer.podSelector).everything
-        else f"pods with {selector_text(peer.podSelector)}"
-    )
+    selects_all_pods = selector_from(peer.podSelector).everything
+    pods = "all pods" if selects_all_pods else f"pods with {selector_text(peer.podSelector)}"
     namespaces = selector_from(peer.namespaceSelector)
     if not peer.HasField("namespaceSelector"):
         return f"{pods} in {policy_namespace}"
@@ -351,7 +348,7 @@ def _mismatches(
     connection: PolicyConnection,
 ) -> Iterator[str]:
     """Yields why a rule does not allow a connection."""
-    role = "destination" if direction == "egress" else "source"
+    other_end = "destination" if direction == "egress" else "source"
     peer = rule_match.peer
     address = address_of(other, connection.version)
     if peer is None or rule_match.fit is PeerFit.MATCH:
@@ -359,12 +356,12 @@ def _mismatches(
     elif peer.HasField("ipBlock"):
         exception = next((each for each in getattr(peer.ipBlock, "except") if is_within(address, each)), "")
         place = f"in the exception {exception}" if exception else "outside this block"
-        yield f"{address} is {place}" if address else f"the {role} has no known address"
+        yield f"{address} is {place}" if address else f"the {other_end} has no known address"
     elif other.role in (Role.NODE, Role.OUTSIDE):
-        yield f"{address or f'the {role}'} belongs to no pod, so only an ipBlock can match it"
+        yield f"{address or f'the {other_end}'} belongs to no pod, so only an ipBlock can match it"
     else:
         if unmet := _unmatched_labels(peer.podSelector, other.labels):
-            yield f"the {role} has {unmet}"
+            yield f"the {other_end} has {unmet}"
         if peer.HasField("namespaceSelector"):
             (labels,) = (
                 each.metadata.labels for each in cluster.namespaces if each.metadata.name == other.namespace
@@ -372,9 +369,9 @@ def _mismatches(
             if unmet := _unmatched_labels(peer.namespaceSelector, labels):
                 is_by_name = unmet == f"{NAME_LABEL}={other.namespace}"
                 detail = "" if is_by_name else f", which has {unmet}"
-                yield f"the {role} is in {other.namespace}{detail}"
+                yield f"the {other_end} is in {other.namespace}{detail}"
         elif other.namespace != rule_match.policy.metadata.namespace:
-            yield f"the {role} is in {other.namespace}, and the peer has no namespaceSelector"
+            yield f"the {other_end} is in {other.namespace}, and the peer has no namespaceSelector"
     if not rule_match.has_port:
         yield f"the port is {connection.port}/{connection.protocol}{_named_port_hint(rule_match, connection)}"
 

@@ -2,7 +2,8 @@
 
 `Applier` reads the manifests and sends each object, by client-side or server-side apply. `ChangePrinter`
 prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
-A `Session` is one run of the command, with its parsed `options` and its API `client`.
+A `Session` is one run of the command, with its parsed `options` and its API `client`. `Reported` is an error
+whose messages are already formatted for the user.
 """
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
@@ -44,7 +45,7 @@ async def _apply(session: Session) -> int:
     if pruned_kinds and error_lines:
         session.warn("Nothing is pruned, because not all objects were applied.")
     elif pruned_kinds:
-        await pruning.prune(session, changes, pruned_kinds, loaded.objects)
+        await pruning.prune(session, changes, pruned_kinds, kept=loaded.objects)
     # Prints the applied objects if -o asks for them.
     changes.finish()
     if session.options.wait and not (error_lines or changes.is_client_dry_run or changes.is_server_dry_run):
@@ -86,7 +87,6 @@ async def _apply_object(
             changes.report(applied, outcome)
             return []
         except (ApiError, Reported) as error:
-            # `Reported` carries error messages that are already formatted for the user.
             if isinstance(error, Unavailable | DeadlineExceeded):
                 # Without a server, the remaining objects would fail too.
                 raise

@@ -151,8 +151,8 @@ async def _doctor(session: Session) -> int:
     if options.output:
         session.write(FORMATTERS[options.output](_report_as_data(report)))
     else:
-        # `exists` is false if the user has configured no server, and no master answers on this machine.
-        session.print_line(_report_as_text(session, report, cluster.exists))
+        # `cluster.exists` is false if the user has configured no server, and no master answers locally.
+        session.print_line(_report_as_text(session, report, has_cluster=cluster.exists))
     return 0 if report.is_ok and all_fixed else 1
 
 

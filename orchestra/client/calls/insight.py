@@ -62,10 +62,10 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
                 raise error from None
             # The next attempt goes to the next server.
             connection.fail_over(endpoint)
-            # A server that is reachable but unavailable may be waiting for a leader election. So once a
-            # request may have reached a server, a client with several servers allows time for an election.
-            may_have_reached_server = failure.sent
-            if not await attempts.wait_for_retry(answered=may_have_reached_server):
+            # `failure.sent` means that the request may have reached a server, which may be waiting for a
+            # leader election. With `answered`, a client of several servers keeps retrying long enough for
+            # that election to finish.
+            if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:
             return updates[0].summary

@@ -125,8 +125,8 @@ class _TrackedWorkload:
     """A workload that has pods on the node, and whose replacement pods the drain waits for."""
 
     reader: WorkloadReader
-    # The number of its ready pods before the first eviction. None until it is read, and 0 if reading is
-    # forbidden.
+    # The number of its ready pods before the first eviction. None until it is read, and 0 if the user lacks
+    # the permission to read the workload.
     ready_before: int | None = None
     # Held from counting the ready pods until the eviction. Otherwise the last two ready pods could be evicted
     # at once, each because the other is still ready.
@@ -193,8 +193,8 @@ class _Evictions:
         if not before:
             return
 
-        def is_over(workload: Workload) -> bool:
-            # Stop if as many pods are ready as before, or if no pod is starting or about to be created.
+        def can_stop_waiting(workload: Workload) -> bool:
+            # The wait ends if as many pods are ready as before, or if no pod is starting or about to be made.
             # `pending_message` describes such a pod, and is "" if there is none.
             if not workload.has_fewer_ready_pods(before) or not workload.pending_message:
                 return True
@@ -207,7 +207,7 @@ class _Evictions:
         try:
             async with asyncio.timeout_at(self._replacements_deadline):
                 # The result is the workload's last state, or None if its controller has been deleted.
-                workload = await tracked.reader.until(is_over)
+                workload = await tracked.reader.until(can_stop_waiting)
             # `unschedulable_message` describes a pod that cannot be scheduled, and is "" if there is none.
             why = (
                 workload.unschedulable_message
@@ -239,7 +239,10 @@ class _Evictions:
         del self._pending[f"pod {name_of(pod)}"]
 
     async def _evict_with_retries(self, pod: core.Pod) -> None:
-        """Retries until the pod's budgets allow the eviction. The uid precondition makes retries safe."""
+        """Retries until the pod's budgets allow the eviction.
+
+        Each request has the pod's uid as a precondition, so a retry cannot evict a new pod of the same name.
+        """
         name = f"pod {name_of(pod)}"
         backoff = Backoff(*_RETRY_MS)
         # The number of requests that got no answer, as when an API server crashes. After more than
@@ -314,6 +317,6 @@ class _Evictions:
         return await remove_with(partial(self._client.delete, POD))
 
 
-# The names of these two functions in earlier releases, for programs that still import them.
+# Aliases for programs that still import the names of earlier releases.
 objection = drain_blocker
 refused = drain_blocker_lines

@@ -74,8 +74,8 @@ async def wait_for_object(
         show(f"{label}: waiting for a ready endpoint")
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
-            # Orchestra can scale an idle workload to zero, and up again when a client connects. The Service
-            # of such a workload (`service_may_sleep`) counts as ready without endpoints.
+            # Orchestra can scale an idle workload to zero, and up again when a client connects. If the slice
+            # belongs to such a workload (`service_may_sleep`), its Service is ready even without endpoints.
             and (
                 any(it.conditions.ready for it in each.endpoints)
                 or (service_may_sleep([each]) and not each.endpoints)
@@ -92,13 +92,15 @@ async def wait_for_object(
 
         async with asyncio.timeout(seconds) as limit:
             # Watch the image pulls of all pods in the namespace: a web server, say, may not get ready while
-            # the image of its database is still being pulled.
+            # the image of its database is still being pulled. `failed` is called with the error message of a
+            # pull, and `advanced` whenever more bytes have arrived.
             reporter = PullReporter(show=show, failed=say or show, advanced=extend_timeout)
             pulls = reporter.watch(client, namespace)
             # `first_of` runs both concurrently. When one ends, it cancels the other.
             await first_of(watch_objects_until(client, watched, namespace, is_done, seconds=None), pulls)
 
     try:
+        # This is true for Deployments, StatefulSets, DaemonSets and the like, but not for Jobs.
         if keeps_pods_running(kind):
             await wait_until(cast("Kind[ScalableObject | apps.DaemonSet]", kind), is_rolled_out)
         elif kind is JOB:

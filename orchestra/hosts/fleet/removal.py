@@ -32,7 +32,8 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
     That is the case for the only master, for a master while another one is down, and, without `force`, for a
     node that stores a bound PersistentVolume.
     """
-    if set(await cluster.get_members()) == {remote.name}:
+    masters = await cluster.get_members()
+    if set(masters) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
     # This raises if the host has a master and another master is down.
     await cluster.check_may_stop(remote.name)
@@ -99,7 +100,7 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool) -> None:
         folders.append(folder)
     # An unfinished restore from a backup leaves its copy of the backup in this folder.
     await shell.run('rm -rf "$1"', restoring.RESTORE_FOLDER)
-    # During an upgrade, the host records the previous version as a fallback. Clear any leftover record.
+    # An upgrade records on the host which release to roll back to. Clear any leftover record.
     await remote.set_fallback(release="")
     # Delete all installed versions of Orchestra, and note that the host now has nothing installed.
     await releases.remove_all(shell)

@@ -89,7 +89,7 @@ def _custom_json(message_type: Any, encoded: bytes) -> bytes:
 
 
 class _Mismatch(Exception):
-    """The bytes are not the field or the layout that a cached guess expected."""
+    """The bytes do not match the cached layout, or are not the field that was expected."""
 
 
 class _NeedsNormalEncoder(Exception):
@@ -107,6 +107,7 @@ class _CacheBudget:
         # The estimated size of all entries, in bytes.
         self.size = 0
         # Counts the lookups that found no cached value, and the messages that were written from a template.
+        # `_FieldCache` does not cache a value if this count grew while the value was being written.
         self.misses = 0
         # The caches that have entries.
         self._tables: list[dict[Any, Any]] = []
@@ -145,7 +146,7 @@ class _FieldCache(dict[bytes, str]):
         self._tag = varint(field.number << 3 | 2)
         self._head = f',"{field.name}":'
         self._is_annotations = field.name == "annotations"
-        # `plain` means that the field is not a pointer in Go, so Go's `omitempty` leaves out its zero value.
+        # `plain` fields are not pointers in Kubernetes' Go types, so `omitempty` drops their zero values.
         self._omits_zero = field.plain and not field.always_written
         self._write: Callable[[bytes], str] = self._write_by_decoding
         # FIELD_WITH_TYPE_META is a StatefulSet's volumeClaimTemplates. It is left to `_write_by_decoding`,

@@ -2,8 +2,8 @@
 
 `manager.py` has one `ProxyPod` for the ingress proxy, and one for the relay. The relay is a second HAProxy
 that is needed only if the node agent (Orchestra's kubelet) runs without root: it forwards connections from
-the machine's ports to the proxy. The agent runs each pod in a worker, an object with a state machine. The
-readiness and liveness probes of these two pods are done here, through HAProxy's admin socket.
+the machine's ports to the proxy. The readiness and liveness probes of these two pods are done here, through
+HAProxy's admin socket. A pod's `worker` is the agent's object that runs the pod's lifecycle state machine.
 
 A container's `run` is a number that grows with each restart. An endpoint is the address of a backend to which
 HAProxy sends requests. A `ProxyEnvironment` has the facts about the node that the manifests depend on.
@@ -34,6 +34,7 @@ _STARTUP_GRACE_S: Final = 20.0
 # How long to wait for the responses of a removed endpoint. HAProxy is polled, because it does not announce
 # the end of a request.
 _DRAIN_TIMEOUT_S = 1.0
+# The pause between those polls starts from this value, and is doubled before each sleep.
 _FIRST_PAUSE_S = 0.002
 
 
@@ -96,7 +97,7 @@ class ProxyPod:
         self._manifest: tuple[HAProxyProgram, manifest.ProxyEnvironment, core.Pod] | None = None
         # The pod's uid and the run number of its container when HAProxy last answered a probe.
         self._answered = ("", 0)
-        self._probed_at = self._begun_at = asyncio.get_running_loop().time()
+        self._probed_at = self._haproxy_started_at = asyncio.get_running_loop().time()
         # The configuration that HAProxy has, or None if that is unknown.
         self._applied: DesiredConfig | None = None
         # Why a routing rule or a certificate was left out, by the name of the object that it comes from.
@@ -116,8 +117,8 @@ class ProxyPod:
     def is_outdated(self) -> bool:
         """Whether a new pod would get a different manifest.
 
-        `manager.py` replaces such a pod only when its container is about to restart anyway, or when applying
-        configurations to it keeps failing.
+        That alone does not replace the pod. `manager.py` waits until its container is about to restart
+        anyway, or until applying configurations to it keeps failing.
         """
         worker = self.worker
         # A manifest's uid is a digest of its content, and a started pod's uid is that with a random suffix.
@@ -192,10 +193,10 @@ class ProxyPod:
         # A deleted pod needs a second event only to cut short the grace period (`state.grace_ns`) that it
         # is using to stop.
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
-            manifest_grace_ns = state.plan.grace_ns
-            grace_ns = 0 if at_once else manifest_grace_ns
-            # In Orchestra, a deleted pod normally gets its stop signal only after the control plane confirms
-            # that no node routes to it. A static pod gets no such confirmation, so `skip_drain` skips it.
+            termination_grace_period_ns = state.plan.grace_ns
+            grace_ns = 0 if at_once else termination_grace_period_ns
+            # In Orchestra, a deleted pod's stop signal normally waits until the control plane confirms that
+            # no node routes to the pod. A static pod gets no confirmation, so `skip_drain` skips that wait.
             await self._registry.tell_by_uid(worker.uid, events.PodDeleted(grace_ns, skip_drain=True))
 
     async def prepare(self, program: HAProxyProgram, desired: DesiredConfig) -> None:
@@ -208,15 +209,15 @@ class ProxyPod:
         user = worker.pod.spec.containers[0].securityContext.runAsUser or -1
         os.chown(self.folder, -1, user)
         self.folder.chmod(0o2750 if user > 0 else 0o700)
-        shared = (
+        relay_socket_folders = (
             each.volumeSource.hostPath.path for each in worker.pod.spec.volumes if each.name == "sockets"
         )
-        for sockets in (self.folder / "sockets", *map(Path, shared)):
+        for sockets in (self.folder / "sockets", *map(Path, relay_socket_folders)):
             sockets.mkdir(exist_ok=True)
             sockets.chmod(0o700)
             os.chown(sockets, user, user)
         await self.apply(desired)
-        self._begun_at = asyncio.get_running_loop().time()
+        self._haproxy_started_at = asyncio.get_running_loop().time()
 
     async def apply(self, desired: DesiredConfig) -> frozenset[Address]:
         """Applies a configuration. Returns the endpoints that it has removed. Raises: ProxyError, OSError."""
@@ -267,8 +268,8 @@ class ProxyPod:
         """Checks that HAProxy answers, unless it just has. Sends the result to the pod's state machine."""
         container = worker.state.app_containers[0]
         now = asyncio.get_running_loop().time()
-        run = (worker.uid, container.run)
-        has_answered = run == self._answered
+        uid_and_run = (worker.uid, container.run)
+        has_answered = uid_and_run == self._answered
         # The caller ticks once a second. The factor keeps a slightly early tick from skipping a probe.
         is_due = now >= self._probed_at + _PROBE_INTERVAL_S * 0.9
         if has_answered and container.ready and not is_due and self._applied is not None:
@@ -279,8 +280,8 @@ class ProxyPod:
         except TimeoutError:
             serves = False
         if serves:
-            self._answered = run
-        if serves or (is_due and (has_answered or now > self._begun_at + _STARTUP_GRACE_S)):
+            self._answered = uid_and_run
+        if serves or (is_due and (has_answered or now > self._haproxy_started_at + _STARTUP_GRACE_S)):
             self._probed_at = now
             liveness_failure = "" if serves else "HAProxy does not answer"
             readiness_failure = liveness_failure
@@ -290,6 +291,8 @@ class ProxyPod:
                 (ProbeType.READINESS, readiness_failure),
                 (ProbeType.LIVENESS, liveness_failure),
             ):
-                result = events.ProbeResult(manifest.CONTAINER, run[1], probe, passed=not why, message=why)
+                result = events.ProbeResult(
+                    manifest.CONTAINER, uid_and_run[1], probe, passed=not why, message=why
+                )
                 await self._registry.tell_by_uid(worker.uid, result)
         return serves

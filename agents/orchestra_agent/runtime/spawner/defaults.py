@@ -44,8 +44,8 @@ _STATS: protocol.StatsOptions = {"pod": ""}
 # whose exits the checkpoint includes, so that the spawner can forget these exits.
 _REMEMBER: protocol.RememberOptions = {"settled": ()}
 # `bequeath` sets up the death notice: a gRPC call that the spawner makes to the control plane if the agent
-# dies. The spawner keeps that call open for up to `stays_s` seconds. If it breaks, the control plane knows
-# that the whole machine has gone down too.
+# dies. The spawner keeps that call open for up to `stays_s` seconds. If the connection is lost during that
+# time, the control plane knows that the whole machine has gone down too.
 _DEATH_NOTICE: protocol.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
 # `list` asks for the pods and containers that a restarted agent takes over. With `try_users`, the reply also
 # says whether this node can run pods with `hostUsers: false`.
@@ -56,11 +56,14 @@ _BY_OPERATION: dict[str, Mapping[str, object]] = {
     "bequeath": _DEATH_NOTICE, "list": _LIST,
 }  # fmt: skip
 
-# `named_groups` adds the user's groups from /etc/group, and `keeps_groups` keeps the agent's. `unmasked`
-# leaves all of /proc and /sys visible. `confined` means that the pod's Kubernetes namespace enforces the Pod
-# Security level baseline or restricted. `of_image` means that the container runs an image, and
-# `hides_accounts` that a volume covers the image's /etc/passwd or /etc/group.
-# `is_ambient` makes the capabilities ambient, and `is_batch` selects the scheduling policy SCHED_BATCH.
+# - `named_groups`: whether the process gets its user's supplementary groups from /etc/group.
+# - `keeps_groups`: whether it keeps the supplementary groups of the agent's process instead.
+# - `unmasked`: whether all of /proc and /sys stay visible.
+# - `confined`: whether the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted.
+# - `of_image`: whether the container runs an image.
+# - `hides_accounts`: whether a volume covers the image's /etc/passwd or /etc/group.
+# - `is_ambient`: whether the capabilities are made ambient.
+# - `is_batch`: whether the process has the scheduling policy SCHED_BATCH.
 _SECURITY: protocol.SecuritySettings = {
     "user": None, "group": None, "groups": (), "named_groups": False, "capabilities": 0, "privileged": False,
     "new_privileges": False, "read_only": False, "unmasked": False, "seccomp": "", "devices": (),
@@ -103,7 +106,7 @@ def container_config(request: protocol.ReceivedStart) -> ProcessConfig:
 
 
 def completed_security(security: protocol.SecuritySettings | None) -> protocol.SecuritySettings | None:
-    """Returns a copy of the settings with the keys that an older agent or spawner has left out."""
+    """Returns a copy of the settings in which each missing key has its default."""
     return {**_SECURITY, **security} if security else None
 
 

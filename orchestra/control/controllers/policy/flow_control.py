@@ -50,7 +50,7 @@ class FlowControlReconciler:
             informer.subscribe(lambda old, new: self.queue.add(_ALL))
 
     def all_keys(self) -> list[str]:
-        """Returns the only key."""
+        """Returns the queue keys to reconcile when the controller starts."""
         return [_ALL]
 
     async def reconcile(self, key: str) -> ReconcileResult:
@@ -75,7 +75,7 @@ class FlowControlReconciler:
                 if default is not None:
                     await self._writes.create(_ALL, copy.deepcopy(default))
                 return
-            # This is None if the stored object needs no correction.
+            # `corrected` is None if the stored object needs no correction.
             corrected = None if default is None else corrected_default(stored, default)
             # Delete an object that was a default in another Orchestra version but is none in this version.
             # Defaults carry the annotation `apf.kubernetes.io/autoupdate-spec: "true"`.

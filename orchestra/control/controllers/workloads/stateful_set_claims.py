@@ -5,7 +5,7 @@ persistentVolumeClaimRetentionPolicy asks for. The decisions are made in `plans/
 
 A claim (a `VolumeClaim`) is named TEMPLATE-STATEFULSET-ORDINAL. For the template `data` and the pod `db-2`,
 `claim_name` returns `data-db-2`, which `split_ordinal` splits into `data-db` and 2. A claim's *stem* is its
-namespace and its name without the ordinal, such as `default/data-db`.
+namespace and its name without the ordinal, such as `default/data-db`. `owner` is always a StatefulSet.
 """
 
 from collections.abc import Collection, Iterable
@@ -86,7 +86,8 @@ class StatefulSetClaims:
     def is_tied_to_node(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
         """Whether one of the pod's claims has, or will have, its data on one node only.
 
-        For a claim that does not exist yet, its template is checked.
+        The controller does not replace such a pod while its node is unreachable. For a claim that does not
+        exist yet, its template is checked.
         """
         templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
         names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
@@ -122,9 +123,10 @@ class StatefulSetClaims:
         `actions` are the planned changes to the pods. Call this before performing them: with whenScaled set
         to Delete, a pod must own its claims before it is deleted, so that they are garbage-collected.
 
-        `waiting` has the ordinals of the pods that the controller does not handle yet, because the policy is
-        OrderedReady and another pod is unavailable. Such a pod does not become the owner of its claims yet,
-        so that they survive if it is evicted meanwhile. Its claims without an owner stay without one.
+        `waiting` has the ordinals of the pods that the controller does not handle yet, because
+        podManagementPolicy is OrderedReady and another pod is unavailable. Such a pod does not become the
+        owner of its claims yet, so that they survive if it is evicted meanwhile. Nor does the StatefulSet
+        become the owner of those that have no owner.
 
         Raises: Conflict when a claim has changed.
         """

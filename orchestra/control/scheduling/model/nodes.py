@@ -79,7 +79,7 @@ class NodeView:
 
     def update(self, node: core.Node) -> bool:
         """Updates the view from a Node object. Returns whether anything has changed that filters read."""
-        before = self._filtered_fields()
+        before = self._fields_read_by_filters()
         self.allocatable = amounts_of(node.status.allocatable)
         self.pods_allowed = self.allocatable.pop("pods", DEFAULT_PODS_ALLOWED)
         self.labels = dict(node.metadata.labels)
@@ -89,10 +89,10 @@ class NodeView:
         self.has_pod_network = gives_pods_addresses(node)
         self.why_no_policies = why_no_policies(node)
         self.images = {name: each.sizeBytes for each in node.status.images for name in each.names}
-        return self._filtered_fields() != before
+        return self._fields_read_by_filters() != before
 
-    def _filtered_fields(self) -> tuple[object, ...]:
-        """Returns the attributes that come from the Node object and that filters read."""
+    def _fields_read_by_filters(self) -> tuple[object, ...]:
+        """Returns those of the filter plugins' inputs that come from the Node object."""
         network = self.has_pod_network, self.why_no_policies
         return (
             self.labels,
@@ -141,9 +141,9 @@ class _Partition:
     classes: dict[Any, NodeSet]
     # What `class_of` has returned for each node, by the node's number.
     values: list[Any]
-    # The position in `NumberedNodes._changes` when the partition last read that log.
+    # How far the partition has read the log of changed nodes, `NumberedNodes._changes`.
     position: int
-    # The numbers of the nodes that still have to be classified. It is empty unless the work was paused.
+    # The numbers of the nodes still to be classified. Some remain if `partition` ran out of its CPU budget.
     unclassified: list[int]
 
 

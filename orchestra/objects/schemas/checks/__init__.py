@@ -42,18 +42,16 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
     For an update, `stored` has the versions of the old definition.
     """
     budget = ValidationBudget(STEPS_MAX)
-    accepted = set(map(_check_key, stored))
+    valid_fingerprints = set(map(_fingerprint, stored))
     # `compile_node` caches nodes by weak references. This list keeps them alive, so that later versions share
     # them and their compiled rules.
     roots: list[SchemaNode] = []
     for path, version in with_paths("spec.versions", versions):
         schema_path = f"{path}.schema.openAPIV3Schema"
         errors_before = len(errors.violations)
-        cache_key = _check_key(version)
-        if (
-            not check_not_empty(errors, schema_path, version.schema.HasField("openAPIV3Schema"))
-            or cache_key in accepted
-        ):
+        fingerprint = _fingerprint(version)
+        has_schema = check_not_empty(errors, schema_path, version.schema.HasField("openAPIV3Schema"))
+        if not has_schema or fingerprint in valid_fingerprints:
             continue
         props = version.schema.openAPIV3Schema
         try:
@@ -63,9 +61,9 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             if is_structural:
                 root = compile_node(props)
                 roots.append(root)
-                # The command line also runs this code, to check a manifest before sending it. It turns off
-                # the compilation of CEL (`errors.compiles`), and may lack the packages for CEL and RE2. The
-                # server runs the checks that are skipped for these reasons.
+                # The CLI also runs this code, to check a manifest before sending it. There, `errors.compiles`
+                # is false, which means that CEL rules are not to be compiled, and the packages for CEL and
+                # RE2 may be missing. The server runs the checks that are skipped for these reasons.
                 has_cel_rules = root.has_rules
                 if not has_cel_rules or (errors.compiles and is_installed("cel_expr_python")):
                     _check_defaults_and_rules(errors, root, schema_path, budget)
@@ -75,7 +73,7 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             errors.forbidden(schema_path, f"{detail}: use fewer or shorter rules, patterns and defaults")
             return
         if len(errors.violations) == errors_before:
-            accepted.add(cache_key)
+            valid_fingerprints.add(fingerprint)
 
 
 def _check_defaults_and_rules(
@@ -91,7 +89,7 @@ def _check_defaults_and_rules(
         check_rules(errors, root, path, budget)
 
 
-def _check_key(version: Version) -> tuple[object, ...]:
+def _fingerprint(version: Version) -> tuple[object, ...]:
     """Returns everything in a version that affects the result of its check."""
     # Serializing a large schema holds the GIL, and an update serializes several in a row. So a worker thread
     # pauses here to let the event loop's thread run.

@@ -1,11 +1,11 @@
 """Validates a container's probes and lifecycle hooks, for `containers.py`.
 
-An error that is reported through `errors.lenient` is *lenient*: Orchestra 0.4.0 accepted such objects, so
-its own gRPC API still stores them, with a warning, and so do its controllers. Only writes through Kubernetes'
-REST API are rejected.
+An error that is reported through `errors.lenient` is *lenient*, because Orchestra 0.4.0 accepted such
+objects. It fails a write through Kubernetes' REST API. For a write through Orchestra's own gRPC API or by a
+controller, it is only a warning.
 
-`errors.with_kubernetes_path(path, kubernetes_path)` returns a collector that adds to `errors`, but REST
-clients see its errors for `path` at `kubernetes_path`. A *port reference* is a port's number or name.
+`errors.with_kubernetes_path(path, kubernetes_path)` returns a view of `errors` for a field whose errors
+Kubernetes reports under another path. REST clients get that path. A *port reference* is a number or a name.
 """
 
 from orchestra.objects import names
@@ -83,11 +83,11 @@ def validate_lifecycle(errors: FieldErrors, lifecycle: core.Lifecycle, path: str
             validate_port_reference(errors, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
         if "sleep" in handlers:
             seconds_path = f"{item_path}.sleep.seconds"
-            at_sleep = errors.with_kubernetes_path(seconds_path, f"{item_path}.sleep")
-            at_sleep.at_least(seconds_path, handler.sleep.seconds, 0)
+            sleep_errors = errors.with_kubernetes_path(seconds_path, f"{item_path}.sleep")
+            sleep_errors.at_least(seconds_path, handler.sleep.seconds, 0)
             if handler.sleep.seconds > grace_seconds:
                 why = f"must be non-negative and less than terminationGracePeriodSeconds ({grace_seconds})"
-                at_sleep.lenient.invalid(seconds_path, handler.sleep.seconds, why)
+                sleep_errors.lenient.invalid(seconds_path, handler.sleep.seconds, why)
 
 
 def _validate_single_handler(errors: FieldErrors, handlers: list[str], path: str, supported: str) -> None:
@@ -111,7 +111,7 @@ def _validate_http_get(errors: FieldErrors, action: core.HTTPGetAction, path: st
     errors.one_of(f"{path}.httpGet.scheme", action.scheme, _SCHEMES)
     for index, header in enumerate(action.httpHeaders):
         name_path = f"{path}.httpGet.httpHeaders[{index}].name"
-        at_list = errors.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
+        name_errors = errors.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
         # A missing name is always an error, but a malformed one is only a lenient error.
-        collector = at_list.lenient if header.name else at_list
+        collector = name_errors.lenient if header.name else name_errors
         collector.check(name_path, header.name, check=names.header_name)

@@ -50,7 +50,7 @@ class Sandbox(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
-        """Returns a blank instance, into which the handed-over state is loaded."""
+        """Returns a blank instance, into which the serialized state is loaded after an upgrade."""
         return cls("")
 
     @property

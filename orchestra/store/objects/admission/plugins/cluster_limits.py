@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 class ClusterLimit(NamedTuple):
     """The cluster-wide limit on the objects of a kind, or on some items within them."""
 
+    # The highest count that is allowed.
     most: int
     # What is counted, in the plural.
     unit: str
@@ -64,13 +65,15 @@ LIMITS: Final[Mapping[str, ClusterLimit]] = {
 class ClusterLimits(Plugin):
     """Refuses an API request that takes the cluster over one of LIMITS.
 
-    `store` is a client of the cluster's key-value store, which is like etcd. This plugin only reads from it.
+    `store` is a client of the cluster's key-value store, which is like etcd. This plugin only reads, so the
+    client's "guards" (preconditions that it adds to writes) do not matter here.
     """
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
         self._store = store
         self._decoder = decoder
-        # For each kind with `count_items`: the revision of the last count, and the count for each key then.
+        # For each kind with `count_items`: the store's revision at the last count, and the number of items in
+        # each object at that revision, by the object's key in the store.
         self._counted: dict[Kind, tuple[int, dict[bytes, int]]] = {}
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:

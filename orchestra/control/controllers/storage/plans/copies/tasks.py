@@ -18,15 +18,16 @@ snapshot from the record, and adds a chore that deletes its files.
 
 The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
 `move_groups` coordinates. A `Write` step stores the changed record, a `RunJob` step sends commands to the
-nodes' agents (their kubelets), and a `Wait` step lasts until a given time or until something changes.
+nodes' agents (their kubelets), and a `Wait` step lasts until a given time or until something changes. A node
+is *lost* while its agent is not connected to the control plane.
 
 Besides the task, the record has the `snapshots`, the `chores`, the outcome of the last task (`ended`), the
 existing `replica`, and the `replica_node` to which the next replica is copied.
 
 `observed` is what the controller knows about the volume and the cluster. `observed.node` has the volume's
-data now, and `task.node` is the node on which the task's result will be. `task.name` names the snapshot that
-is taken, restored or removed. `record.title` names a task for messages, as in "move to n2". Times in
-nanoseconds are those of the monotonic clock, and `observed.wall_seconds` is the Unix time.
+data now, and `task.node` is where the task puts its copy. `task.name` names the snapshot that is taken,
+restored or removed. `record.title` names a task for messages, as in "move to n2". Times in nanoseconds are
+those of the monotonic clock, and `observed.wall_seconds` is the Unix time.
 
 A volume's directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last
 complete copy of it (such as the replica), and those of the snapshots. A `Copy` is the record's entry for a
@@ -103,7 +104,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
 
 
 def _job(task: Task) -> str:
-    """Returns the key under which `observed.failures` has the consecutive failures of the task's commands."""
+    """Returns the name of the task's RunJob steps. `observed.failures` counts their failures under it."""
     return f"task/{task.id}"
 
 
@@ -139,8 +140,8 @@ def _problem(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str,
         if (lost_ns := observed.lost_since_ns(node)) is not None:
             timeout_ns = NODE_TIMEOUT_NS if task.stage == record.COPYING else NODE_TIMEOUT_ON_HOLD_NS
             return f'node "{node}" is not connected', lost_ns + timeout_ns
-    node_chores_job = cleanup.job_of(task.node)
-    failures = observed.failures.get(_job(task)) or observed.failures.get(node_chores_job)
+    # A failure of the chores on the task's node also counts as a problem of the task.
+    failures = observed.failures.get(_job(task)) or observed.failures.get(cleanup.job_of(task.node))
     if failures is None:
         return "", None
     is_permanent = failures.agent_errors >= AGENT_ERRORS_MAX or failures.tries >= TRIES_MAX
@@ -240,7 +241,8 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
             RunJob(_job(task), [commands], partial(_record_install, observed, copies, task))
         )
     if task.ready == task.stage:
-        # `_record_copy` has set `ready`: this stage's copy is done. Wait for the volumes that move with it.
+        # `_record_copy` has set `ready`: this stage's copy is done. Volumes that move together enter each
+        # stage together, so wait while this one is ahead of the others.
         return Wait() if move_groups.is_ahead(observed, task) else _next_stage(observed, copies, task)
     if task.stage == record.STOPPING:
         # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold,
@@ -288,6 +290,7 @@ def _record_copy(observed: VolumeObserved, copies: Copies, task: Task, result: C
         copies.snapshots.append(replace(snapshot, size=result.size, checksum=result.checksum))
         return _succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
     if others := move_groups.others_to_move(observed, task):
+        # `each.claim` is a text that names the volume's PersistentVolumeClaim.
         task.summary += f"; together with {', '.join(each.claim for each in others)}"
         task.ready = task.stage
         return Write(copies)
@@ -348,8 +351,8 @@ def _record_install(observed: VolumeObserved, copies: Copies, task: Task, result
     if task.verb != record.MOVE:
         chore.keep = observed.new_snapshot(f"before-{task.verb}-{task.id}", observed.node, task.id)
     elif record.COPY_SECONDS in observed.parameters and not copies.replica and not copies.replica_node:
-        # The old data of a moved, replicated volume becomes its replica. The StorageClass of a replicated
-        # volume has the parameter COPY_SECONDS, the interval between copies.
+        # The old data of a moved, replicated volume becomes its replica. `observed.parameters` are those of
+        # the StorageClass. Only a replicated one has COPY_SECONDS, the interval between copies.
         chore.keep = Copy(REPLICA, observed.node, COPY_FOLDER, observed.wall_seconds)
         copies.replica_node = observed.node
     else:
