@@ -10,7 +10,7 @@ The components in `parts` include:
 
     supervisor       runs the background tasks, and restarts those that crash
     registry         holds a worker for each pod, which runs that pod; `context` is what the workers share
-    updates          starts and stops pods as the master demands
+    updates          starts and stops pods when the master sends changes of them
     reporter         reports Events and the statuses of pods and the node; `status` builds the node's status
     store            the on-disk copy of the node's objects, from which it starts without a master
     persistence      saves other components' state in `store`, and loads it at the start
@@ -105,6 +105,7 @@ class Agent:
             # that while containers may still use the images.
             id_maps = user_ids.agent_namespace.maps if none_running and user_ids.host_uid() != 0 else None
             await parts.images.open(id_maps)
+            # With `idle`, a node that finds no address of its own may fall back to 127.0.0.1.
             address = NodeAddress(
                 configured=settings.address,
                 masters=settings.masters,
@@ -124,7 +125,8 @@ class Agent:
             parts.assemble(runtime, address, recovered.lease_ns)
             await asyncio.to_thread(parts.known_volumes.load)
             # If cluster IPs do not work on the host network, `fallback` gives each Service a loopback address
-            # for the pods that use that network. This restores the addresses that the previous agent chose.
+            # for the pods that use that network. This restores the addresses that the previous agent chose,
+            # and unless `idle`, also the ports that it chose.
             parts.fallback.restore(stored.loopback, idle=none_running)
             network = parts.network
             # The stored state is the cluster's address ranges, and the NetworkPolicies.
@@ -145,6 +147,7 @@ class Agent:
                 await parts.updates.fail_unroutable_pods()
                 # The event `synced` is set once a master has sent all objects for this node.
                 network.start(parts.supervisor, parts.session.synced)
+                # `stored.damaged` has a message for each file of `store` that could not be read.
                 for message in (*damage_messages, *stored.damaged):
                     event = instructions.RecordEvent("Warning", "DamagedFile", message, container="")
                     # With None, the Event is about the node.
@@ -276,7 +279,7 @@ class Agent:
                     parts.session.reconnect()
 
     async def _stop_if_displaced(self) -> None:
-        """Stops the pods when another machine has this node's name, for example a clone of its disk."""
+        """Stops all but the static pods if another machine, such as a clone, has this node's name."""
         # `version` counts the changes of `registration`. `displaced` means that a master has refused this
         # agent, because another agent is registered under its name and is still sending messages.
         registration = self.parts.session.registration

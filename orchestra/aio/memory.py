@@ -12,8 +12,8 @@ from weakref import WeakSet
 _RELEASE_DELAY_SECONDS: Final = 3.0
 # The parameter of mallopt(3) that limits the number of arenas.
 _M_ARENA_MAX: Final = -8
-# The heap counts as large once `sys.getallocatedblocks()`, roughly the number of live objects, reaches this.
-# `malloc_trim` would then stall the event loop for too long.
+# `release_memory_soon` calls `malloc_trim` only while `sys.getallocatedblocks()`, roughly the number of live
+# objects, is below this. On a larger heap, the call would stall the event loop for too long.
 _SMALL_HEAP_BLOCKS: Final = 1_200_000
 
 # The event loops on which `release_memory_soon` has scheduled a release.

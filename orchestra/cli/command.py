@@ -35,7 +35,7 @@ class Command(NamedTuple):
     # arguments.
     takes_command: bool = False
     # Returns whether to try this invocation with a blocking API client first, which saves the time to import
-    # asyncio. Despite the name, that suits some uses of `exec`, as well as short reads such as `get pods`.
+    # asyncio. It is true for short reads such as `get pods`, and also for a non-interactive `exec`.
     is_short_read: Callable[[Session], bool] | None = None
 
     def help(self) -> str:

@@ -41,7 +41,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
     """Adds the paths. Every user may request them: the service returns only what that user may read."""
 
     async def why(call: RestCall) -> HttpResponse:
-        # A `Ref` names an object by its group, kind, namespace and name.
+        # A `Ref` names the object to explain, by its group, kind, namespace and name.
         return await _reply(await insight.Why(fill_request(pb.Ref(), call.query)))
 
     async def why_url(call: RestCall) -> HttpResponse:
@@ -62,7 +62,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
                         encode = partial(_update_line, update)
                         await send([await compute_in_thread_if(is_large, encode, queue_name="encoding")])
             except ApiError as error:
-                # Until the response's headers have been sent, the error can be an ordinary HTTP error.
+                # `has_begun` is true once the headers are sent. Until then, an ordinary HTTP error works.
                 if not call.request.has_begun:
                     raise
                 status = formats.typed_json(formats.STATUS, failure_status(error).SerializeToString())

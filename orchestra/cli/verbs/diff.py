@@ -99,7 +99,7 @@ async def _compare(session: Session) -> int:
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
-            # `applier.apply` raises the exception `Reported` for an invalid manifest.
+            # `Reported` carries formatted error lines. `applier.apply` raises it for an invalid manifest.
             session.warn_all(apply_error_lines(error))
             failed = True
             continue
@@ -139,6 +139,7 @@ async def _fetch_live_and_merged(
             live = await session.client.get(kind, namespace, obj.metadata.name)
         except NotFound:
             live = None
+        # `_outcome` is the word that `orchestra apply` would print, such as "created".
         merged, _outcome = await applier.apply(obj, dry_run=True)
         if live is None or live.metadata.resourceVersion == merged.metadata.resourceVersion:
             break

@@ -4,7 +4,7 @@ The verb resembles `etcdctl snapshot`. A backup is one file with a snapshot of t
 masters (control plane servers), and optionally the images of their registry and the data of persistent
 volumes. The Secrets in it are encrypted, and the encryption keys are saved in a separate file. "Scheduled
 backups" are those that the masters write regularly to a folder or an S3 bucket. The masters replicate their
-store with Raft, and "entries", "term" and "index" refer to its log.
+store with Raft.
 
 The positional arguments of `Command` are its name, summary, usage, flags, examples, and the function that
 runs it. Those of `Flag` are its name, its help text and the letter of its short form. S3_FLAGS are the flags

@@ -144,17 +144,17 @@ def assign_roles(requested: Sequence[Collection[str]], masters: int = 0) -> list
 
     Raises: OrchestraError.
     """
-    named = sum(MASTER in roles for roles in requested)
+    explicit_masters = sum(MASTER in roles for roles in requested)
     unassigned = [index for index, roles in enumerate(requested) if not roles]
-    wanted = masters or named or (3 if len(unassigned) >= 3 else 1)
-    if not named <= wanted <= named + len(unassigned):
+    wanted = masters or explicit_masters or (3 if len(unassigned) >= 3 else 1)
+    if not explicit_masters <= wanted <= explicit_masters + len(unassigned):
         noun = "master" if wanted == 1 else "masters"
         raise OrchestraError(
-            f"the fleet is to have {wanted} {noun}, but {named} of its hosts have that role and "
+            f"the fleet is to have {wanted} {noun}, but {explicit_masters} of its hosts have that role and "
             f"{len(unassigned)} have no role yet: set `roles` in the inventory"
         )
     assigned = [frozenset(roles or (AGENT,)) for roles in requested]
-    for index in unassigned[: wanted - named]:
+    for index in unassigned[: wanted - explicit_masters]:
         assigned[index] = frozenset(ROLES)
     return assigned
 

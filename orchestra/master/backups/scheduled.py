@@ -113,7 +113,7 @@ class ScheduledBackups:
         async with asyncio.timeout(self._timeout_hours * 3600):
             outcome = await self._attempt(before.series, due)
         backup = outcome.backup
-        # The version changes when the cluster's keys do. An Event below then asks the user to export them.
+        # The keyring's version changes with the cluster's keys. An Event below then asks to export them.
         version = self._keys.keyring.version
         after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
         await save_progress(store, after, guards)
@@ -134,12 +134,12 @@ class ScheduledBackups:
     def _now(self) -> int:
         return self._clock.wall_ns() // NS_PER_SECOND
 
-    async def _wait_until_due(self, last: int) -> int:
-        """Waits until a backup is due, and returns its scheduled time. Both times are in Unix seconds."""
+    async def _wait_until_due(self, last_taken: int) -> int:
+        """Waits until a backup is due, and returns its scheduled time. All times are in Unix seconds."""
         schedule = self._settings.schedule
         while True:
             now = self._now()
-            due = plan.due_time(schedule, last, now)
+            due = plan.due_time(schedule, last_taken, now)
             if due is not None:
                 return due
             coming = schedule.next_after(now)
@@ -172,7 +172,10 @@ class ScheduledBackups:
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
     async def _append_items(self, file: Path, store_bytes: int) -> None:
-        """Appends an archive of images and volumes to the file, which has a snapshot of `store_bytes`."""
+        """Appends images and volumes to the file, as an archive (the "annex") after the store's snapshot.
+
+        `store_bytes` is the size of that snapshot.
+        """
         if self._items is None:
             return
         settings = self._settings

@@ -31,6 +31,7 @@ log = get_logger("master")
 
 # The first and the longest back-off between rounds of Hello calls.
 HELLO_BACKOFF_MS = (50, 1_000)
+# The timeout of a Hello call.
 HELLO_SECONDS = 1.0
 
 
@@ -85,7 +86,7 @@ def _unusable(data_dir: Path, error: OSError) -> OrchestraError:
 
 
 async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: MasterKeys) -> None:
-    """Waits until a majority of the masters, counting this one, confirms that this master is new.
+    """Waits until a majority of the masters, counting this one, has no record that this master ran before.
 
     A member that lost its disk has forgotten its Raft votes. Under its old id it could vote twice in one
     term, and so help to elect two leaders.
@@ -140,9 +141,9 @@ def _check_hello(
     advice = "start it with --join and the API address of another master in place of --initial-cluster"
     # `answer.configuration` is its Raft configuration, whose opaque field `context` holds the member list.
     members = pb.Membership.FromString(answer.configuration.context).members
-    own = next((member for member in members if member.name == name), None)
+    own_entry = next((member for member in members if member.name == name), None)
     # `started` means that the member has run at least once, and so may have voted.
-    if own is not None and own.started and settings.peer_advertise in own.peer_addresses:
+    if own_entry is not None and own_entry.started and settings.peer_advertise in own_entry.peer_addresses:
         raise OrchestraError(
             f"{settings.data_dir} is empty, but {name} has run in this cluster, and its votes were stored "
             f"there. If the disk is lost, remove the member with: orchestra member remove {name}; "
@@ -154,5 +155,5 @@ def _check_hello(
             f"describes ({planned.cluster_id}): give all masters the same list, or join a running cluster "
             "with --join"
         )
-    if own is None or own.id != planned.member_id:
+    if own_entry is None or own_entry.id != planned.member_id:
         raise OrchestraError(f"{name} has been removed from the cluster: to add it again, {advice}")

@@ -14,7 +14,7 @@ from orchestra.objects.times import parse_duration_ns, parse_rfc3339
 
 # A number and a unit in a duration that is written in words, such as `3 days`.
 _DURATION_IN_WORDS: Final = re.compile(r"(?<![0-9])([0-9]{1,18}+)\s*+([A-Za-zµ]+)")
-# Only this many characters of such a duration are read.
+# Only this many characters of a duration in words are parsed. The rest is ignored.
 _WORDS_LENGTH_MAX: Final = 256
 # For each unit: its abbreviations, the prefix of its full names, and its length in nanoseconds.
 _UNITS_IN_WORDS: Final = (

@@ -1,9 +1,9 @@
 """The health check of the PersistentVolumes that Orchestra's built-in provisioner stores on nodes.
 
-It turns the problems that the control plane records in a volume's annotations into `Finding` objects, for the
-command `orchestra doctor` and for the dashboard. A finding is a fault with its remedy, and is fatal if it
-keeps the cluster from working. Orchestra can replicate such a volume by copying it to other nodes, and can
-fail over to a copy if the volume's node is lost.
+Orchestra can replicate such a volume by copying it to other nodes, and can fail over to a copy if the
+volume's node is lost. This module turns the problems that the control plane records in a volume's annotations
+into `Finding` objects, for the command `orchestra doctor` and for the dashboard. A finding is a fault with
+its remedy. `is_fatal` is for faults that keep the whole cluster from working.
 
 The annotation FAILURE says why the volume's node cannot provide it, and NO_FAILOVER why the volume cannot
 fail over. Nodes keep a record of each of their volumes. If a PersistentVolume is missing or outdated, as

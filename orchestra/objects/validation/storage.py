@@ -6,8 +6,8 @@ The rules add what they find to `errors`. `errors.check(path, value, function)` 
 such as `names.dns_subdomain`, rejects the value.
 
 Orchestra serves both Kubernetes' REST API and a gRPC API of its own. An error that is added to
-`errors.lenient` rejects a REST write, but is only a warning for other writes. It is for rules that the
-earlier release 0.4.0 did not enforce, so that manifests which that release accepted keep working.
+`errors.lenient` rejects a REST write, but is only a warning for other writes. It is for rules that Orchestra
+0.4.0 did not enforce yet, so that manifests which that release accepted keep working.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -14,7 +14,7 @@ from orchestra.security.auth.model import Attributes, User
 _CONTROLLER_USER_PREFIX: Final = "system:serviceaccount:kube-system:"
 _READ: Final = "get list watch"
 _ALL: Final = f"{_READ} create delete patch update"
-_PODS: Final = {"pods": "create delete list patch watch"}
+_POD_OWNER_RIGHTS: Final = {"pods": "create delete list patch watch"}
 
 
 def _reconciler_rights(resource: str, write_verbs: str = "update") -> dict[str, str]:
@@ -40,7 +40,7 @@ _RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "daemon-set-controller": {
         **_reconciler_rights("daemonsets.apps", write_verbs=""),
-        **_PODS,
+        **_POD_OWNER_RIGHTS,
         "controllerrevisions.apps": _ALL,
         "nodes": "list watch",
         "pods/binding": "create",
@@ -68,7 +68,7 @@ _RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
         "*/scale": "get update",
         "pods pods.metrics.k8s.io": "list watch",
     },
-    "job-controller": {**_reconciler_rights("jobs.batch", write_verbs="patch update"), **_PODS},
+    "job-controller": {**_reconciler_rights("jobs.batch", write_verbs="patch update"), **_POD_OWNER_RIGHTS},
     "namespace-controller": {
         "*": f"{_READ} delete deletecollection",
         "namespaces/finalize namespaces/status": "update",
@@ -81,8 +81,8 @@ _RIGHTS_BY_CONTROLLER: Final[Mapping[str, Mapping[str, str]]] = {
         "storageclasses.storage.k8s.io": _READ,
     },
     "pod-garbage-collector": {"pods": "delete list watch", "pods/status": "patch", "nodes": _READ},
-    "replicaset-controller": {**_reconciler_rights("replicasets.apps"), **_PODS},
-    "replication-controller": {**_reconciler_rights("replicationcontrollers"), **_PODS},
+    "replicaset-controller": {**_reconciler_rights("replicasets.apps"), **_POD_OWNER_RIGHTS},
+    "replication-controller": {**_reconciler_rights("replicationcontrollers"), **_POD_OWNER_RIGHTS},
     "resourcequota-controller": {"*": "list watch", "resourcequotas/status": "update"},
     "root-ca-cert-publisher": {"configmaps": "create update"},
     "service-account-controller": {"serviceaccounts": "create"},
@@ -107,10 +107,10 @@ def allows_controller(user: User, attributes: Attributes) -> bool:
     if attributes.path or not user.name.startswith(_CONTROLLER_USER_PREFIX):
         return False
     resource = ".".join(filter(None, (attributes.resource, attributes.group)))
-    # The entries of the table that would match the request.
-    wanted = {"*", *(f"{each}/{attributes.subresource}".rstrip("/") for each in (resource, "*"))}
+    # The resource patterns that cover the request, such as `*`, `jobs.batch/status` and `*/status`.
+    patterns = {"*", *(f"{each}/{attributes.subresource}".rstrip("/") for each in (resource, "*"))}
     return any(
-        attributes.verb in verbs.split() and not wanted.isdisjoint(resources.split())
+        attributes.verb in verbs.split() and not patterns.isdisjoint(resources.split())
         for resources, verbs in _RIGHTS_BY_CONTROLLER.get(
             user.name.removeprefix(_CONTROLLER_USER_PREFIX), {}
         ).items()

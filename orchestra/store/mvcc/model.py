@@ -111,6 +111,7 @@ class Put:
 
     key: bytes
     value: bytes
+    # The id of the lease to attach the key to, or 0.
     lease: int = 0
     # Return the key's previous version in the result.
     prev_kv: bool = False
@@ -125,6 +126,7 @@ class DeleteRange:
 
     key: bytes
     range_end: bytes = b""
+    # Return the deleted keys and their values in the result.
     prev_kv: bool = False
 
 

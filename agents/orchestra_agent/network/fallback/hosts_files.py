@@ -1,9 +1,9 @@
 """Keeps the names of Services up to date in the /etc/hosts of running pods, as a replacement for cluster DNS.
 
-This applies to pods that share the machine's network because the node cannot give them addresses of their
-own. Cluster IPs do not work there, so `LoopbackServices` proxies each Service at a loopback address. This
-module maps the Service's name to that address. The node agent has one `HostsFiles`, which `loader.py`
-creates.
+This applies to pods in the machine's network namespace, if cluster IPs do not work there. On a node that
+cannot give pods their own IPs, that is every pod, even without `hostNetwork`. `LoopbackServices` proxies each
+Service at a loopback address, and this module maps the Service's name to that address. The node agent has one
+`HostsFiles`, which `loader.py` creates.
 """
 
 import asyncio

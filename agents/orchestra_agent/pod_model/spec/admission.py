@@ -2,8 +2,9 @@
 
 The pod's worker (`pods/worker.py`) calls this before it starts the pod, and rejects the pod if a check fails.
 
-Nodes differ in what they support. The node agent may run as root or as an unprivileged ("ordinary") user, its
-containers may get Linux namespaces or be plain processes, and the node may have no pod network.
+Nodes differ in what they support. The node agent may run as root or as an unprivileged ("ordinary") user, and
+its containers may get Linux namespaces or be plain processes. On a node without a pod network, all pods use
+the host's network, even if they do not set `hostNetwork`.
 """
 
 from orchestra.objects.pods.isolation import (
@@ -17,7 +18,7 @@ from orchestra.objects.pods.restrictions import has_user_namespace, needs_apparm
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import UnsupportedFeatures
 
-# By default every optional security feature counts as unsupported.
+# The default values of its fields mark every optional security feature as unsupported.
 _NOTHING_SUPPORTED = UnsupportedFeatures()
 # Sysctls that are namespaced, and harmless to other pods. Source: Kubernetes, "Safe and Unsafe Sysctls".
 _SAFE_SYSCTLS = (

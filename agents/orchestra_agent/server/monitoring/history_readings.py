@@ -37,7 +37,8 @@ class HistoryMeter:
         self._last = UsageSnapshot()
         # As of the last reading, by uid: the total bytes received and sent.
         self._traffic: dict[str, tuple[int, int]] = {}
-        # The uids of the pods whose traffic the last reading failed to get.
+        # The uids of the pods whose traffic the last reading failed to get. They get no traffic rates in the
+        # next reading, which has no totals to subtract.
         self._unread: set[str] = set()
         # As of the last reading, by pod uid: the total number of container restarts.
         self._restarts: dict[str, int] = {}

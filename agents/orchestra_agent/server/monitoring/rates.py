@@ -27,21 +27,21 @@ def rates(before: UsageSnapshot, after: UsageSnapshot) -> list[metrics.PodUsage]
     elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
     pods: dict[str, metrics.PodUsage] = {}
 
-    def fill(into: metrics.Usage, name: str, now: ResourceUsage) -> None:
-        previous = before.usage.get(name)
+    def fill(into: metrics.Usage, key: str, current: ResourceUsage) -> None:
+        previous = before.usage.get(key)
         # `cpu_millis_total` is CPU time in milliseconds, and `cpu_millis` is a rate in thousandths of a core.
-        spent = now.cpu_millis_total - (previous.cpu_millis_total if previous is not None else 0)
+        spent = current.cpu_millis_total - (previous.cpu_millis_total if previous is not None else 0)
         into.cpu_millis = max(0, spent) * 1000 // elapsed_ms
-        into.memory_bytes = now.memory_bytes
-        into.processes = now.processes
+        into.memory_bytes = current.memory_bytes
+        into.processes = current.processes
 
-    for name, now in sorted(after.usage.items()):
-        uid, _, rest = name.partition("/")
+    for key, current in sorted(after.usage.items()):
+        uid, _, container_and_run = key.partition("/")
         pod = pods.setdefault(uid, metrics.PodUsage(uid=uid, window_ms=elapsed_ms))
-        if rest:
-            fill(pod.containers.add(name=rest.partition("/")[0]).usage, name, now)
+        if container_and_run:
+            fill(pod.containers.add(name=container_and_run.partition("/")[0]).usage, key, current)
         else:
-            fill(pod.usage, name, now)
+            fill(pod.usage, key, current)
     for uid, pod in pods.items():
         if uid not in after.usage:
             # On a node without cgroups, only containers are measured, so their sum stands for the pod.

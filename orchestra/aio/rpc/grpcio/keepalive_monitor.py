@@ -20,7 +20,7 @@ from orchestra.base.system.process_sockets import SocketAddress, duplicate, sock
 
 # tcp_info up to its field tcpi_last_data_recv, in milliseconds. Source: linux/tcp.h.
 _TCP_INFO: Final = struct.Struct("=52xI")
-# After the timeout, how often to check that a paused peer's kernel still acknowledges TCP segments.
+# How often a connection is checked again while it stays open past its timeout because of `allows_pauses`.
 _RECHECK_SECONDS: Final = 5.0
 
 
@@ -31,6 +31,7 @@ class _Connection:
         self._descriptor = descriptor
         self._peer = peer
         self._keepalive = keepalive
+        # The number of open calls.
         self.calls = 0
         self._timer = asyncio.get_running_loop().call_soon(self._check)
 

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 class ReviewsService:
     """Implements the Reviews service with `gate`, the API server's authenticator and authorizer.
 
-    `gate.credential_cache` is a cache of the credentials in the cluster's store, including the dashboard's
-    sessions. Writes of credentials go through it too. `gate.keys` has the cluster's keys and trusted CAs.
+    `gate.credential_cache` reads and writes the credentials in the cluster's store, including the dashboard's
+    sessions. `gate.keys` has the cluster's keys and trusted CAs.
     """
 
     def __init__(self, gate: Gate) -> None:

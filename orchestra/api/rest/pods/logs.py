@@ -119,10 +119,10 @@ async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIter
             await socket.send(base64.b64encode(piece).decode() if protocol == _BASE64_PROTOCOL else piece)
             piece = await anext(pieces, None)
 
-    async def listen() -> None:
+    async def wait_for_client_close() -> None:
         while await socket.receive() is not None:
             continue
 
-    # Waits until the log ends or the client closes, and cancels the other coroutine.
-    await first_of(send(), listen())
+    # `first_of` returns when either coroutine ends, and cancels the other one.
+    await first_of(send(), wait_for_client_close())
     await socket.close()

@@ -146,10 +146,10 @@ def _parse_rules(
     """Parses rules from serialized messages, which, unlike messages, can be keys of the cache."""
     errors: list[str] = []
 
-    def selector(holder: core.PodAffinityTerm | core.TopologySpreadConstraint, name: str) -> Selector:
-        message: meta.LabelSelector = getattr(holder, name)
+    def selector(rule: core.PodAffinityTerm | core.TopologySpreadConstraint, field_name: str) -> Selector:
+        message: meta.LabelSelector = getattr(rule, field_name)
         try:
-            return selector_from(message if holder.HasField(name) else None)  # type: ignore[arg-type]
+            return selector_from(message if rule.HasField(field_name) else None)  # type: ignore[arg-type]
         except BadRequest as error:
             errors.append(error.message)
             return NOTHING

@@ -86,7 +86,7 @@ async def pack_libraries(
 
 
 def extra_indexes(platform: HostPlatform) -> list[str]:
-    """Returns the package indexes that pip searches besides its own for a platform.
+    """Returns the package indexes that pip should search for a platform, besides its configured ones.
 
     PyPI has few wheels for 32-bit Arm, so these come from piwheels, as they do on Raspberry Pi OS.
     """
@@ -196,7 +196,7 @@ async def _download(requirements: Sequence[str], platform: HostPlatform, workspa
     folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
     # `run_pip` returns "" on success, or else the end of pip's output. `markers` makes pip evaluate
-    # environment markers as on the host. `needed_by` is text for the error that pip is not installed.
+    # environment markers as on the host. Without pip, it raises the error "{needed_by} needs pip".
     needed_by = f"a bundle for {platform}"
     if failure := await run_pip("download", *arguments, needed_by=needed_by, markers=platform.markers()):
         raise OrchestraError(_explain_failure(failure, platform))

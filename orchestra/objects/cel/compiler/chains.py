@@ -53,7 +53,7 @@ class _Brackets:
     awaits_else: bool = False
 
     def add_operand(self, offset: int, max_level: int) -> None:
-        """Records an operand. It starts a chain at each precedence level up to `max_level` that has none."""
+        """Records an operand, and starts a chain there for each level up to `max_level` that has none yet."""
         for level in range(1, max_level + 1):
             self.chains.setdefault(level, [offset, 0])
 

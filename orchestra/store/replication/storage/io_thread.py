@@ -27,8 +27,8 @@ class IoThread(Protocol):
 class SystemIoThread:
     """An IoThread on a real thread with a queue.
 
-    It is not a ThreadPoolExecutor, because every write of the log passes through it, and an executor's
-    futures and locks would cost as much as the write.
+    It is not a ThreadPoolExecutor, because every write to the Raft log passes through it, and an executor's
+    futures and locks would take as much time as the write.
     """
 
     def __init__(self, name: str) -> None:

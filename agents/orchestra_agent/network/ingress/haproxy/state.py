@@ -16,8 +16,8 @@ a state. Otherwise the value leads to a second look-up in the same file, among t
 - those whose keys begin with "/c" choose a backend by further conditions, such as on headers.
 
 A running HAProxy cannot get new backends, so each configuration has spare ones. Once used, a backend serves
-one Service until the next reload. Its servers are disabled and never deleted, because before HAProxy 3.0 a
-deleted server can leave connections behind that still point to it.
+one Service until the next reload. A server that it no longer needs is disabled rather than deleted, because
+before HAProxy 3.0 a deleted server can leave connections behind that still point to it.
 """
 
 import json
@@ -33,15 +33,16 @@ from orchestra_agent.network.ingress.haproxy.plan import Frontend, ProxyPlan
 
 # Above this number of disabled servers, HAProxy is reloaded to free them. Each takes about 5 kB.
 _DISABLED_SERVERS_MAX: Final = 2000
+# A longer command leads to a reload instead. Commands have to fit in HAProxy's buffer (tune.bufsize, 32768).
 _COMMAND_BYTES_MAX: Final = 30_000
 
 
 def server_options(name: str) -> str:
     """Returns the options that follow a server's arguments. Servers added at run time inherit no defaults."""
     if name == HELD:
-        # This backup server is a socket of the agent, where requests wait while a Service is scaled to zero.
-        # Once a pod runs, the agent stops delaying that connection. So HAProxy must not reuse the connection
-        # for a later request, which may have to wait again.
+        # The server with this name is a socket of the agent, which holds requests while a Service is scaled
+        # to zero. Once a pod runs, the agent lets all data of that connection pass. So HAProxy must not reuse
+        # the connection for a later request, which may have to be held again.
         return "weight 1 pool-max-conn 0"
     # Close idle connections early, before applications close them.
     return "weight 1 pool-max-conn -1 pool-purge-delay 1s"

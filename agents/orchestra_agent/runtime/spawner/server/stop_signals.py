@@ -39,7 +39,8 @@ def start_tracing(pid: int) -> None:
 
 def deliver_signal(pid: int, status: int, stop_signal: int) -> str:
     """Resumes a traced process that waitpid(2) has reported as stopped. Returns HANDLED, DROPPED or OTHER."""
-    # Bits above the signal's number mean that job control has stopped it, and there is no signal to deliver.
+    # If `status` has a ptrace event (from bit 16 up), job control has stopped the process. There is then no
+    # signal to deliver.
     number = 0 if status >> 16 else os.WSTOPSIG(status)
     if number != stop_signal:
         outcome = OTHER

@@ -1,7 +1,7 @@
 """The rules of the pod garbage collector: which pods are abandoned, and which finished pods are surplus.
 
 A pod is finished if its phase is Succeeded or Failed. It is abandoned if no agent (a node's daemon, like the
-kubelet) will ever finish it: its node does not exist, or it was deleted before it was scheduled. The
+kubelet) will ever finish it: its node does not exist, or it is terminating and was never scheduled. The
 controller in `garbage_collection/pod_garbage_collector.py` calls these functions.
 
 Source: Kubernetes' pkg/controller/podgc.

@@ -46,7 +46,8 @@ class DefaultStorageClass(LookupPlugin["storage.PersistentVolumeClaim"]):
 
     async def mutate(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         claim = request.obj
-        # `lacks_class` is false if the claim names a class (even "") or, unlike in Kubernetes, a volume.
+        # `lacks_class` is false if the claim names a class, even "". Unlike in Kubernetes, a claim that sets
+        # `volumeName` gets no default class either.
         if lacks_class(claim):
             name = default_class(await self._lookups.get_all(request, STORAGE_CLASS))
             if name:
@@ -80,7 +81,7 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
             return
         if old.status.phase != "Bound":
             # This raises Forbidden if the write came through the Kubernetes REST API. A client of Orchestra's
-            # own gRPC API only gets a warning, because the earlier release 0.4.0 allowed such a write.
+            # own gRPC API only gets a warning, to stay compatible with Orchestra 0.4.0, which allowed this.
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = storage_class_name_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None

@@ -22,8 +22,8 @@ def new_nodes(
     """Maps each node that a lost volume names to the node that gets the restored data, or "" if none fits.
 
     A node that still exists keeps its volumes. The volumes of a deleted node stay together, since a pod may
-    need several of them. They go to the fitting node that occurs least often in the result so far. That
-    keeps pods from different nodes apart, in case they have an anti-affinity.
+    need several of them. Of the nodes that can run all their pods, they go to the one that occurs least often
+    in the result so far. That keeps pods from different nodes apart, in case they have an anti-affinity.
     """
     existing = {node.metadata.name for node in nodes}
     # The namespaces and names of the lost volumes' claims, by former node.
@@ -32,12 +32,12 @@ def new_nodes(
         claims[volumes.node_of(volume)].add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
     new_node_by_old = {name: name for name in claims if name in existing}
     for old in sorted(claims.keys() - existing):
-        users = [
+        consumers = [
             pod
             for pod in pods
             if any((pod.metadata.namespace, name) in claims[old] for name in volumes.claim_names(pod))
         ]
-        fitting = [node.metadata.name for node in nodes if _can_run(node, users)]
+        fitting = [node.metadata.name for node in nodes if _can_run(node, consumers)]
         times_chosen = Counter(new_node_by_old.values())
         new_node_by_old[old] = min(fitting, key=lambda name: (times_chosen[name], name), default="")
     return new_node_by_old
