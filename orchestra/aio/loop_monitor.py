@@ -50,7 +50,7 @@ _LOGGED_LOCATIONS_MAX: Final = 100
 _FRAMES_MAX: Final = 14
 # A thread whose innermost call is in one of these modules is waiting, and so has not delayed the loop. The
 # threads of the replicated store mostly wait for the disk or for a timer.
-_WAITING_THREADS: Final = ("threading.", "concurrent.futures.", "store.replication.")
+_WAITING_MODULE_PREFIXES: Final = ("threading.", "concurrent.futures.", "store.replication.")
 
 
 class Durations:
@@ -81,7 +81,8 @@ class LoopMonitor:
         self.wall = Durations()
         self.processor = Durations()
         # The CPU time of all threads of the process in each iteration, capped at its wall time. Unlike
-        # `processor`, this shows a delay by another thread that holds the GIL.
+        # `processor`, this shows a delay by another thread that holds the GIL. Despite its name, it plays no
+        # part in deciding whether the loop is busy or idle.
         self.busy = Durations()
         self._process_cpu_time = time.process_time()
         self._threshold = threshold_seconds or _configured_threshold()
@@ -92,7 +93,8 @@ class LoopMonitor:
         self._due = time.monotonic()
         # The CPU time of the loop's thread when the timer last fired.
         self._thread_cpu_time = time.thread_time()
-        # The monotonic time and the thread's CPU time from which `_check_idle` measures the share of a core.
+        # The monotonic time and the thread's CPU time at the start of the period over which `_check_idle`
+        # measures the loop's share of a core.
         self._period_start = self._due, self._thread_cpu_time
         # The stack that the SIGPROF handler has recorded in the current iteration, or "".
         self._stack = ""
@@ -124,14 +126,14 @@ class LoopMonitor:
         self.wall.add(wall_seconds)
         self.processor.add(cpu_seconds)
         process_cpu_time = time.process_time()
-        busy = min(wall_seconds, process_cpu_time - self._process_cpu_time)
+        all_threads_seconds = min(wall_seconds, process_cpu_time - self._process_cpu_time)
         self._process_cpu_time = process_cpu_time
-        self.busy.add(busy)
+        self.busy.add(all_threads_seconds)
         if cpu_seconds >= self._threshold:
             self._log_long_iteration(now, wall_seconds, cpu_seconds)
-        elif busy >= self._threshold:
+        elif all_threads_seconds >= self._threshold:
             self._stack = _describe_other_threads()
-            self._log_long_iteration(now, wall_seconds, busy)
+            self._log_long_iteration(now, wall_seconds, all_threads_seconds)
         is_idle = self._check_idle(now, thread_cpu_time, cpu_seconds)
         if is_idle:
             delay = _IDLE_INTERVAL_SECONDS
@@ -227,7 +229,7 @@ def _describe_other_threads() -> str:
 def _is_waiting(stack: str) -> bool:
     # Also ignore the thread of the module `busy_notifier`. It sends Raft heartbeats while the event loop is
     # blocked, so its activity is a result of the delay and not the cause.
-    return stack.startswith(_WAITING_THREADS) or ".busy_notifier." in stack
+    return stack.startswith(_WAITING_MODULE_PREFIXES) or ".busy_notifier." in stack
 
 
 def _format_stack(frame: FrameType | None) -> str:

@@ -20,7 +20,7 @@ _CONTAINERS: Final = (dict, list, tuple)
 
 
 def _is_on_event_loop() -> bool:
-    """Whether the caller is not in a worker thread. It then blocks the loop anyway, so the C code is best."""
+    """Whether the caller is outside a worker thread. The Python code would then block the loop too."""
     # Only worker threads set this context variable. Its value does not matter here.
     return YIELD_HOOK.get() is None
 

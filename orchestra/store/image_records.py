@@ -47,13 +47,13 @@ class ImageRecord(NamedTuple):
     size: int
     # When it was pushed, in Unix time.
     pushed: int
-    # The next three fields are not set for a blob.
+    # For a blob, `media_type`, `subject` and `total` keep their defaults.
     media_type: str = ""
     # The digest in the manifest's `subject` field, for OCI's referrers API.
     subject: str = ""
     # The size in bytes of the manifest plus all blobs and manifests that it references, recursively.
     total: int = 0
-    # When the registry's cleanup found that nothing refers to this manifest or blob, in Unix time, or 0.
+    # When garbage collection found that nothing refers to this manifest or blob, in Unix time, or 0.
     unused_since: int = 0
 
     @property

@@ -109,7 +109,7 @@ WATCH_RANGE_EMPTY: Final = "mvcc: watcher range is empty"
 WATCH_DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
 # The status for each error type of the store and of changes to its Raft membership. `StoreUnavailable` is not
-# listed, because its status depends on this server's Raft state (see `handlers.py`).
+# listed, because it has no fixed status: `handlers.py` chooses one.
 STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     mvcc.Compacted: COMPACTED,
     mvcc.FutureRevision: FUTURE_REVISION,

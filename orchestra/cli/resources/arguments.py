@@ -2,7 +2,8 @@
 
 Built-in kinds are known locally. The server is asked for its custom resources only if an argument needs them,
 which saves a request for most commands. The functions here take them as `custom`, a list with one `Kind` for
-each served version of each CustomResourceDefinition. A server without that feature answers with NotSupported.
+each served version of each CustomResourceDefinition. A server that is too old to have custom resources
+answers that request with NotSupported.
 
 The server stores each kind in one API version, and may serve it in others too. Each other version is a "view"
 (a `Resource`). For example, `hpa.v1.autoscaling` names a view whose `stored` is the `Kind` of autoscaling/v2.
@@ -110,7 +111,7 @@ async def with_custom_kinds(session: Session, look_up: Callable[[Sequence[Kind]]
 
 
 async def aggregated_versions(session: Session) -> list[str]:
-    """Returns the API versions of aggregated API servers, or none if the APIServices cannot be listed."""
+    """Returns each GROUP/VERSION that aggregated servers serve, or [] if APIServices cannot be listed."""
     try:
         services = (await session.client.list(API_SERVICE)).items
     except ApiError:
@@ -165,7 +166,7 @@ def _category(name: str, custom: Sequence[Kind]) -> list[Kind]:
 
 
 def preferred_versions(custom: Sequence[Kind]) -> list[Kind]:
-    """Returns the first version of each custom kind in the list, which is the preferred one."""
+    """Returns one version of each custom kind: the preferred one, which `custom` lists first."""
     first: dict[str, Kind] = {}
     for kind in custom:
         first.setdefault(kind.resource, kind)

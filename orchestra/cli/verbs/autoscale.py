@@ -36,11 +36,11 @@ def _parse_metric(resource: str, text: str) -> v2.MetricSpec:
         return metric
     unit = _DEFAULT_UNITS[resource] if re.fullmatch(r"[-+0-9.]+", text) else ""
     try:
-        amount = canonical(text + unit)
+        canonical_quantity = canonical(text + unit)
     except ValueError:
         raise UsageError(f"invalid resource {resource} value: {text}") from None
     target.type = "AverageValue"
-    target.averageValue.string = amount
+    target.averageValue.string = canonical_quantity
     return metric
 
 

@@ -57,8 +57,8 @@ async def _plan_moves(
     owners = [each for each in owners if each.metadata.uid not in skipped_owner_uids]
     budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if honors_budgets else []
     policies = []
-    # A pod that a NetworkPolicy selects needs a node that can enforce it. In a cluster of Orchestra 0.4.0,
-    # this kind does not exist (BadRequest). An RBAC role written for that release omits it (Forbidden).
+    # A pod that a NetworkPolicy selects needs a node that can enforce it. Orchestra 0.4.0 had no such kind,
+    # so its servers answer BadRequest, and a user whose RBAC role dates from that release gets Forbidden.
     with suppress(BadRequest, Forbidden):
         policies = (await client.list(NETWORK_POLICY, namespace)).items
     pods = (await client.list(POD, "")).items

@@ -22,9 +22,9 @@ from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import Informer
 
-# The limit of tls.crt and of tls.key. Clients refuse a chain of more than about 100 KiB.
+# The maximum size of tls.crt and of tls.key. Clients refuse a chain of more than about 100 KiB.
 PEM_BYTES_MAX: Final = 128 * 1024
-# As Linux distributions configure it, OpenSSL refuses smaller keys.
+# The accepted sizes of an RSA key. As Linux distributions configure it, OpenSSL refuses fewer than 2048 bits.
 _RSA_BITS: Final = range(2048, 8193)
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 # The DER-encoded OIDs of RSA, elliptic curves and Ed25519. A PKCS #8 key names its algorithm near its start.

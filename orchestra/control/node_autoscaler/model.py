@@ -92,12 +92,13 @@ class ScalingPlan:
     # By node: the stage that its removal has now reached ("draining", "removing" or "removed"), which is
     # stored in an annotation, and the reason. The stage "" cancels the removal.
     stages: dict[str, tuple[str, str]] = field(default_factory=dict)
+    # The pods to evict from draining nodes.
     evict: list[core.Pod] = field(default_factory=list)
     # By shape: the drained nodes that the provider may now remove.
     drained: dict[str, list[str]] = field(default_factory=dict)
     # The Node objects to delete, because the provider has removed their machines.
     delete: list[str] = field(default_factory=list)
-    # One plan checks only a limited number of nodes for removal. This many plans in a row check them all.
+    # How many successive plans it takes to examine every node for removal. One plan examines only some.
     rounds: int = 1
 
 
@@ -121,8 +122,9 @@ class ClusterModel:
         self._of_owner: dict[str, list[bytes]] = {}
         # The number of movable pods on each node.
         self.movable_count: Counter[str] = Counter()
-        # The nodes that must not be removed because further pods are about to run on them. `fill` adds each
-        # pending pod's nominatedNodeName, and the callers of `place` add the nodes that they choose.
+        # The nodes that must not be removed, because the plan counts on them for pods that do not run there
+        # yet. `fill` adds each pending pod's nominatedNodeName, and the callers of `place` add the nodes that
+        # they choose.
         self.needed: set[str] = set()
         self._cluster = cluster
         # Finds the NetworkPolicies that select a pod. Not every Orchestra node can enforce NetworkPolicies,
@@ -174,23 +176,23 @@ class ClusterModel:
     def requirements_of(self, pod: core.Pod) -> tuple[PodShape, str]:
         """Returns what a pod requires of a node, and the reason if its claims rule out all nodes, or ""."""
         # `first_of` returns the name of a NetworkPolicy that selects the pod, or "".
-        shape = shape_of(pod, self._selections.first_of(pod))
+        pod_shape = shape_of(pod, self._selections.first_of(pod))
         # Each item of `needs.nodes` is one constraint from the claims, with the names of the nodes that it
         # allows. `needs.obstacle` is the reason if the claims rule out all nodes.
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:
-            shape = replace(shape, volume_nodes=tuple(needs.nodes))
-        return shape, needs.obstacle
+            pod_shape = replace(pod_shape, volume_nodes=tuple(needs.nodes))
+        return pod_shape, needs.obstacle
 
     def choose(self, pod: core.Pod) -> str | None:
         """Returns the node that the scheduler would choose for a pod, or None."""
-        shape, obstacle = self.requirements_of(pod)
-        return None if obstacle else self.cycle.choose(shape).node
+        pod_shape, obstacle = self.requirements_of(pod)
+        return None if obstacle else self.cycle.choose(pod_shape).node
 
     def rejection_reason(self, pod: core.Pod, node: str) -> str:
         """Returns the reason why a pod does not fit a node, or "" if it fits."""
-        shape, obstacle = self.requirements_of(pod)
-        return obstacle or self.cycle.rejection_reason(shape, self.view.nodes[node]) or ""
+        pod_shape, obstacle = self.requirements_of(pod)
+        return obstacle or self.cycle.rejection_reason(pod_shape, self.view.nodes[node]) or ""
 
     def place(self, pod: core.Pod, node: str) -> None:
         """Places a pod on a node of the model."""

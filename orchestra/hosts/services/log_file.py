@@ -13,7 +13,6 @@ from collections import deque
 from orchestra.base.units import NS_PER_MS
 from orchestra.hosts.services.layout import ServiceLayout
 
-# The size at which the log is rotated.
 _ROTATE_BYTES = 8 << 20
 
 
@@ -21,6 +20,7 @@ class ServiceLog:
     """Appends to the log. It opens the file for each write, so that a user may move or delete the file.
 
     `layout` has the paths of the service's files: `log` is the current log, and `old_log` the rotated one.
+    `file_bytes` is the size at which the log is rotated.
     """
 
     def __init__(self, layout: ServiceLayout, file_bytes: int = _ROTATE_BYTES) -> None:

@@ -14,7 +14,9 @@ A layout has these attributes:
 - `types` are the Python types that the value may have, and `expected` names its type, such as "list".
 - `keys` are the fields that identify a list's item, and `step(item)` is that item's step: `k:` and its keys,
   or `v:` and its value in a list without keys.
-- `is_whole(value)` is true if the value is owned as one unit, like a scalar or an atomic list.
+- `atomic` is true if the schema says that the value is owned as one unit, like a scalar or an atomic list.
+- `is_whole(value)` is true if the layout is atomic, or if the value is not null and does not have the
+  declared type. Such a value is also owned as one unit.
 
 No function modifies its arguments, and results may share parts with them.
 """
@@ -165,18 +167,18 @@ def changes(layout: Layout, old: Any, new: Any) -> FieldChanges:
         before = _by_step(layout, old)
         after = _by_step(layout, new)
         for step in before.keys() | after.keys():
-            old_value = before.get(step, [_ABSENT])
-            new_value = after.get(step, [_ABSENT])
-            if old_value == new_value:
+            old_items = before.get(step, [_ABSENT])
+            new_items = after.get(step, [_ABSENT])
+            if old_items == new_items:
                 continue
-            if len(old_value) == len(new_value) == 1:
-                _compare(inner, old_value[0], new_value[0], step, result)
+            if len(old_items) == len(new_items) == 1:
+                _compare(inner, old_items[0], new_items[0], step, result)
                 continue
             # Several items with the same step are owned together, as one value.
-            if old_value[0] is not _ABSENT and (len(old_value) == 1 or len(new_value) == 1):
-                result.removed[step] = _full_branch(inner, old_value[0]) if len(old_value) == 1 else {}
-            if new_value[0] is not _ABSENT:
-                result.written[step] = _full_branch(inner, new_value[0]) if len(new_value) == 1 else {}
+            if old_items[0] is not _ABSENT and (len(old_items) == 1 or len(new_items) == 1):
+                result.removed[step] = _full_branch(inner, old_items[0]) if len(old_items) == 1 else {}
+            if new_items[0] is not _ABSENT:
+                result.written[step] = _full_branch(inner, new_items[0]) if len(new_items) == 1 else {}
         return result
     old = old or {}
     new = new or {}
@@ -265,6 +267,7 @@ def _merged_list(layout: Layout, live: list[Any], applied: list[Any]) -> list[An
                 if shared or not applied_queue:
                     continue
             elif step == applied_queue[0]:
+                # Both lists continue with the same item, which is merged below.
                 live_queue.popleft()
         step = applied_queue.popleft()
         group = present.get(step, ())

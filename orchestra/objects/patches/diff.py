@@ -64,7 +64,7 @@ def _diff_objects(
             if not _has_no_effect(field, wanted, value):
                 patch[key] = value
         elif isinstance(wanted, dict) and isinstance(present, dict):
-            _diff_values(field, patch, key, _object_or_empty(original.get(key)), wanted, present)
+            _diff_object_field(field, patch, key, _object_or_empty(original.get(key)), wanted, present)
         elif isinstance(wanted, list) and isinstance(present, list):
             before = original.get(key)
             _diff_lists(field, patch, key, before if isinstance(before, list) else [], wanted, present)
@@ -87,7 +87,7 @@ def _has_no_effect(field: Field | None, wanted: Any, value: Any) -> bool:
     return bool(wanted) or (field is not None and (field.is_list or field.is_map))
 
 
-def _diff_values(
+def _diff_object_field(
     field: Field | None,
     patch: dict[str, Any],
     key: str,
@@ -95,7 +95,6 @@ def _diff_values(
     wanted: dict[str, Any],
     present: dict[str, Any],
 ) -> None:
-    """Diffs a field whose value is a JSON object."""
     if field is not None and field.replace:
         value = plain_copy(wanted)
         if not json_equal(value, present):
@@ -189,7 +188,7 @@ def _diff_items(
 
 
 def _by_merge_key(key: str, items: list[Any]) -> dict[Any, dict[str, Any]] | None:
-    """Returns the items by their value of the field `key`, or None if one lacks it or two have the same."""
+    """Indexes the items by their field `key`. Returns None if that is missing from an item or not unique."""
     found: dict[Any, dict[str, Any]] = {}
     for item in items:
         if not isinstance(item, dict) or item.get(key) is None:

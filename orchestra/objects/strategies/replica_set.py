@@ -54,7 +54,7 @@ ReplicasT = TypeVar("ReplicasT", bound="ReplicaSetLike")
 class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     """The base class with what the strategies for ReplicaSets and ReplicationControllers share."""
 
-    # Creating an object whose name is not a DNS label causes a warning, which says that it is used in these.
+    # Creating an object whose name is not a DNS label causes a warning, which quotes this text.
     name_is_used_in = "Pod names and hostnames"
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -93,7 +93,7 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         out.annotations(obj.metadata.annotations)
         out.controlled_by(obj.metadata)
         out.field("Replicas", f"{obj.status.replicas} current / {obj.spec.replicas} desired")
-        # Unlike Kubernetes, Orchestra can scale an idle workload to zero. The text is "" unless it has.
+        # Orchestra can scale an idle workload to zero. For any workload not in that state, the text is "".
         if scaled_to_zero_text := sleep_text(obj):
             out.field("State", scaled_to_zero_text)
         describe_pods(out, obj.metadata.uid, related)

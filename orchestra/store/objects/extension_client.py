@@ -36,8 +36,8 @@ DISCOVERY_BYTES_MAX: Final = 8 << 20
 # The identity headers of a master's own requests to aggregated servers, as in Kubernetes.
 AS_AGGREGATOR: Final = ((USER_HEADER, "system:kube-aggregator"), (GROUP_HEADER, "system:masters"))
 _JSON_HEADERS: Final = (("content-type", "application/json"), ("accept", "application/json, */*"))
-# A larger response is parsed in a thread.
-_SMALL_BYTES: Final = 128 << 10
+# The most bytes of a response that are parsed on the event loop.
+_PARSE_ON_LOOP_BYTES_MAX: Final = 128 << 10
 # An error message includes at most this much of a response's body.
 _QUOTED_BYTES: Final = 2048
 # The characters that are not percent-encoded in a URL's path.
@@ -59,7 +59,7 @@ IS_ROUTINE: Final = ContextVar("is_routine", default=False)
 
 @contextmanager
 def routine_calls(is_routine: bool = True) -> Iterator[None]:
-    """Marks the calls in this context as routine: they neither wake a sleeping server nor keep it awake."""
+    """Marks the calls in this context as routine: they neither wake a workload nor keep it awake."""
     token = IS_ROUTINE.set(is_routine)
     try:
         yield
@@ -185,8 +185,8 @@ class ExtensionClient:
         limit: int = RESPONSE_BYTES_MAX,
     ) -> ExtensionResponse:
         """Calls `ExtensionTransport.send`, and adds the method and the URL to its errors."""
-        # The current API request gives up its seat in API Priority and Fairness, because the other server may
-        # hang, or may call the API itself. Its "flow account" is the object that holds that seat.
+        # The API request that has caused this call gives up its seat in API Priority and Fairness, because
+        # the other server may hang, or may call the API itself. CURRENT_FLOW_ACCOUNT holds that seat.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             return await self._require_transport().send(
@@ -242,14 +242,14 @@ def webhook_server(config: "WebhookClientConfig") -> tuple[ExtensionServer, str]
 async def parse_response(response: ExtensionResponse, parse: Callable[[bytes], T]) -> T:
     """Parses a response's body, in a thread if the body is large."""
     body = response.body
-    return parse(body) if len(body) <= _SMALL_BYTES else await asyncio.to_thread(parse, body)
+    return parse(body) if len(body) <= _PARSE_ON_LOOP_BYTES_MAX else await asyncio.to_thread(parse, body)
 
 
 def failure_message(response: ExtensionResponse) -> str:
     """Returns the error message for an unsuccessful response, in client-go's wording."""
     start = response.body[:_QUOTED_BYTES]
     with suppress(ValueError, RecursionError):
-        match json.loads(response.body[:_SMALL_BYTES]):
+        match json.loads(response.body[:_PARSE_ON_LOOP_BYTES_MAX]):
             case {"kind": "Status", "message": str(message)} if message:
                 return message[:_QUOTED_BYTES]
     if known := _MESSAGES_BY_STATUS.get(response.status):

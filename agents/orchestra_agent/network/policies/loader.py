@@ -1,9 +1,9 @@
-"""The node agent's interface to NetworkPolicy enforcement. It loads the enforcer when the node gets a policy.
+"""The node agent's interface to NetworkPolicy enforcement.
 
-The enforcer installs the policies as nftables rules. The rest of the agent reports pods here, passes on the
+The `Enforcer` installs the policies as nftables rules. It is imported and created only when the node has a
+policy; until then, this module only tracks the pods. The rest of the agent reports pods here, passes on the
 updates from the master (the control plane server), and calls `enforce` before a pod's first process starts.
-Until there is a policy, this only tracks the pods. The *layout* describes the node's pod network, and is None
-if there is none.
+The *layout* has the address ranges of the node's pod network. It is None on a node without a pod network.
 
 A `wire.Order` is one update: an object that was added, changed or `removed`. `wire.Orders` is a message with
 several. Its `synced` is set if it completes the initial list of all objects.
@@ -46,7 +46,7 @@ class PolicyLoader:
         self._snapshot: list[wire.Order] | None = None
         # Whether a complete snapshot has been applied since the agent started.
         self._is_synced = False
-        # Whether the policies that were saved on disk could not be read.
+        # Whether the policies that were saved on disk could not be read. See `enforce` for the consequence.
         self._is_lost = False
 
     @property
@@ -105,6 +105,7 @@ class PolicyLoader:
             # you have". Otherwise it lists all pods, and any that it omits have been deleted.
             if is_snapshot and not any(each.object.keeps_pods for each in updates):
                 deleted |= self._pods.keys() - pods.keys()
+            # Static pods come from files on the node, so the master cannot have deleted them.
             enforcer.pods.pin(uid for uid in deleted if not is_static(self._pods[uid][0]))
             if policy_updates or is_snapshot:
                 enforcer.apply(policy_updates, is_snapshot=is_snapshot)

@@ -61,8 +61,8 @@ class UrlRewriter:
         self._prefix = prefix.encode()
         self._proxy_host = proxy_host.encode()
         self._backend_hosts = [each.encode() for each in backend_hosts]
-        # `rewrite` needs only this many bytes from the start of a URL: its scheme and host, which _ORIGIN
-        # limits to 320 bytes, and enough of its path to compare it with the prefix.
+        # How many bytes from the start of a URL `rewrite` needs: 320 for the longest scheme and host that
+        # _ORIGIN matches, and enough of the path to compare it with the prefix.
         self.start_bytes = len(self._prefix) + 320
 
     def rewrite(self, url: bytes) -> bytes:
@@ -181,6 +181,6 @@ class HtmlRewriter:
     def _advance_to_tail(self) -> bool:
         """Advances past all bytes except a tail in which a tag or "-->" may begin. Returns False."""
         self._position = max(self._position, len(self._buffer) - _TAIL_BYTES)
-        starts = [found for mark in b"<-" if (found := self._buffer.find(mark, self._position)) >= 0]
+        starts = [found for byte in b"<-" if (found := self._buffer.find(byte, self._position)) >= 0]
         self._position = min(starts, default=len(self._buffer))
         return False

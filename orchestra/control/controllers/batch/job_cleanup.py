@@ -33,8 +33,8 @@ _RECORD_WAIT_NS = 100_000_000
 def _still_counts_pods(job: batch.Job | None, uid: str) -> bool:
     """Whether `job` has this uid and may still count its pods.
 
-    That holds until it finishes or its deletion begins, which is what `may_run_pods` tests. It always holds
-    if its spec.managedBy names an external controller.
+    A Job counts its pods until it finishes or its deletion begins; from then on, `may_run_pods` is false. A
+    Job whose spec.managedBy names an external controller is assumed to count them as long as it exists.
     """
     if job is None or job.metadata.uid != uid:
         return False

@@ -24,7 +24,8 @@ class TaintToleration:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
-        # `view` is the scheduler's model of the cluster, and `nodes` has passed the filter plugins.
+        # `view` is the scheduler's model of the cluster. `nodes` have passed all filters except those for
+        # capacity (free resources), which the scheduler runs lazily.
         view = candidates.view
         shape = candidates.shape
         nodes = candidates.nodes
@@ -37,8 +38,7 @@ class TaintToleration:
         if not any(by_count):
             # Every node has the count 0, so none is preferred. Nodes that a result leaves out score 0.
             return {}
-        # `value_range` returns the lowest and the highest count among the nodes that have enough free
-        # resources for the pod. The filter plugins have not checked that.
+        # `value_range` returns the lowest and the highest count among the nodes with capacity for the pod.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})
         # `map_values` converts the keys from counts to points.
         return map_values(by_count, lambda count: MAX_SCORE - MAX_SCORE * count // highest) if highest else {}

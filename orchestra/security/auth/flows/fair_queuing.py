@@ -32,8 +32,8 @@ IDLE_SECONDS: Final = 1.0
 # Priority levels without queues ignore these limits.
 LIGHT_SEATS: Final = 32
 HEAVY_SEATS: Final = 4
-# Unused flows are removed only from a level that has at least this many flows.
-_FLOWS_MIN: Final = 256
+# A level's unused flows are not removed while it has fewer flows than this.
+_SWEEP_FLOWS_MIN: Final = 256
 # A flow without requests counts as unused once its recent usage has decayed to this value.
 _NEGLIGIBLE_USAGE: Final = 0.001
 # The end of the error message, by the `reason` label of Kubernetes' metrics.
@@ -51,8 +51,9 @@ _ALONE_FRACTION: Final = 0.85
 _ALONE_SECONDS: Final = 0.5
 # An unused lane accumulates up to this much credit, so that a burst of short steps does not wait.
 _BURST_SECONDS: Final = 0.04
-# The most that one step is charged to its lane. Work in a thread is charged as one long step, and without
-# this cap it would block the lane for long, although the loop was free. The usage of a flow has no such cap.
+# The most that one step is charged to its lane. When a request computes in a worker thread, `FlowControl`
+# charges all of that time as one step. Without this cap, that would block the lane for long, although the
+# loop was free. The time that is added to a flow's usage has no such cap.
 _STEP_SECONDS_MAX: Final = 0.1
 
 
@@ -177,8 +178,8 @@ class Ticket:
 
     def __init__(self, flow: Flow) -> None:
         self.flow = flow
-        # When the request began to wait for I/O, such as a client, a disk or a webhook. Infinity means that
-        # it is not idle: it has not run yet, or `Pacing` delays it.
+        # When the request began to wait for I/O, such as a client, a disk or a webhook. It is infinity, so
+        # that the request does not count as idle, before its first step and while `Pacing` delays a step.
         self.idle_since = math.inf
 
 
@@ -206,7 +207,7 @@ class Seats:
         # The levels with waiting requests. A deleted level stays here until its queues are empty.
         self.backlog: dict[PriorityLevel, None] = {}
         # The number of flows in a level at which its unused flows are removed.
-        self._sweep_at = _FLOWS_MIN
+        self._sweep_at = _SWEEP_FLOWS_MIN
 
     def configure(self, levels: Iterable[flowcontrol.PriorityLevelConfiguration]) -> None:
         """Applies a new configuration. Requests keep their seats and their positions in the queues."""
@@ -227,7 +228,9 @@ class Seats:
                     for key, each in level.flows.items()
                     if each.request_count or each.recent_usage(now) > _NEGLIGIBLE_USAGE
                 }
-                self._sweep_at = max(_FLOWS_MIN, *(2 * len(each.flows) for each in self.levels.values()))
+                self._sweep_at = max(
+                    _SWEEP_FLOWS_MIN, *(2 * len(each.flows) for each in self.levels.values())
+                )
             flow = level.flows[name] = Flow(level)
         return flow
 
@@ -302,7 +305,7 @@ class Seats:
             return True
         if taken >= limits.nominal + limits.borrowable:
             return False
-        # A level that has borrowed seats contributes a negative number.
+        # The seats that each level could lend. A level that has borrowed seats contributes a negative number.
         spare = (
             min(each.limits.lendable, each.limits.nominal - len(each.seated)) for each in self.levels.values()
         )

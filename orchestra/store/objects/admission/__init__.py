@@ -2,7 +2,7 @@
 
 This module lists the built-in plugins in their order. To add one, derive a class from `contract.Plugin` in
 `plugins/`, and add it to `built_in_plugins`. Admission webhooks are in `webhooks/`, and admission policies in
-`policy/`. `reviewing.py` runs those that match a write.
+`policy/`. `reviewing.py` runs the webhooks and policies that match a write.
 
 Source: Kubernetes, "Admission Control".
 """

@@ -85,6 +85,7 @@ class ObjectWatch(Generic[ObjectT_co]):
         self._may_join = True
         # Whether more events are ready, so that the watch must yield to the event loop before it goes on.
         self._must_yield = False
+        # Whether `request_progress` was called since the last batch was returned.
         self._progress_requested = False
         # The number of changes that the filter has rejected since the last batch. Once it reaches
         # BOOKMARK_EVENTS, a bookmark is returned.
@@ -100,7 +101,7 @@ class ObjectWatch(Generic[ObjectT_co]):
 
     @property
     def read_revision(self) -> int:
-        """Like `revision`, but it may be newer if the store has since written only keys of other objects."""
+        """Like `revision`, but it may also advance over writes outside the watch's key range."""
         return self.revision if self._watch is None or self._changes else self._watch.read_revision
 
     def __aiter__(self) -> Self:
@@ -123,7 +124,8 @@ class ObjectWatch(Generic[ObjectT_co]):
                 self._must_yield = True
             else:
                 batch = cursor.take()
-                # The cache is a linked list of batches. The next link weighs 0 if there are no unread events.
+                # The cache is a linked list of batches, and `next_link_weight` is the size of the next one
+                # that the cursor has not read, or 0 if there is none.
                 self._must_yield = cursor.next_link_weight > 0
                 if batch is None and not self._must_yield:
                     await cursor.changed()
@@ -157,6 +159,7 @@ class ObjectWatch(Generic[ObjectT_co]):
             if weight >= BATCH_BYTES:
                 break
         self._initial = self._must_yield = bool(kvs)
+        # `initial_end` marks the last batch of the initial events.
         return ObjectBatch(self._revision, events, initial_end=not kvs)
 
     async def _throttle(self) -> None:

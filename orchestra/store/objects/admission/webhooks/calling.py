@@ -38,7 +38,7 @@ CONCURRENT_CALLS_MAX: Final = 96
 _LARGE_REVIEW_BYTES: Final = 256 << 10
 # A call ends this long before the deadline of the write's author, who then learns which webhook was slow.
 _MARGIN_SECONDS: Final = 0.25
-# A patch may have at least this many JSON values, even where `values_max` is lower.
+# The limit on the JSON values in a patch is this or `values_max`, whichever is higher.
 _PATCH_VALUES: Final = 50_000
 
 
@@ -87,12 +87,13 @@ class WebhookCaller:
         """
         state = self.records.get(hook.key) or self.records.setdefault(hook.key, WebhookState())
         now = _now()
-        caller_seconds_left = attributes.author.seconds_left()
-        # `webhook_deadline` is when all webhooks of this write must be done. It is usually infinite.
+        author_seconds_left = attributes.author.seconds_left()
+        # `webhook_deadline` is when all webhooks of this write must be done. It is infinite unless the write
+        # registers a node.
         seconds = min(hook.spec.timeoutSeconds, attributes.webhook_deadline - now)
-        is_cut_short = caller_seconds_left is not None and caller_seconds_left - _MARGIN_SECONDS < seconds
-        if caller_seconds_left is not None and is_cut_short:
-            seconds = caller_seconds_left - _MARGIN_SECONDS
+        is_cut_short = author_seconds_left is not None and author_seconds_left - _MARGIN_SECONDS < seconds
+        if author_seconds_left is not None and is_cut_short:
+            seconds = author_seconds_left - _MARGIN_SECONDS
         outcome = "failed"
         try:
             response, operations = await self._send_review(hook, state, attributes, form, seconds)
@@ -115,7 +116,8 @@ class WebhookCaller:
             # Unlike Kubernetes, Orchestra ignores the failure in two more cases, whatever the failurePolicy.
             # In both, refusing the write could keep a webhook's own pod from ever serving again:
             # 1. A node writes a pod's status or requests a service account token, and the namespace is one
-            #    that has the Service of any webhook. `webhooks` is an index of all configured webhooks.
+            #    that has the Service of any webhook. `snapshot` has the current admission configuration, and
+            #    `memoized` builds the index of its webhooks only once.
             webhooks = attributes.snapshot.memoized(WebhookIndex)
             is_needed_by_webhook_pod = webhooks.is_needed_by_webhook_pod(attributes)
             # 2. The write registers a node. Only such writes have `webhook_budget_seconds`.
@@ -159,6 +161,7 @@ class WebhookCaller:
             body = reviews.encode_review(version, uid, attributes.admission_request(form), *new_and_old_json)
             if (seconds := deadline - _now()) <= 0:
                 raise RemoteError(FailureCause.TIMEOUT, "context deadline exceeded")
+            # The size limit grows with the request, because some webhooks send the request back.
             limit = reviews.RESPONSE_BYTES + 2 * len(body)
             response_body = await self._remote.post(
                 hook.spec.clientConfig, body, seconds=seconds, limit=limit
