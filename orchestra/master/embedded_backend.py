@@ -4,7 +4,7 @@
 calls `open_embedded` unless the master is configured to use etcd. The backend wraps the Raft `Member`, its
 gRPC transport to the other masters, the optional etcd-compatible API, and scheduled backups.
 
-An open (insecure) cluster is one without TLS, authentication or encryption of Secrets. The "gate" is the
+An insecure cluster (at the stage OPEN) has no TLS, authentication or encryption of Secrets. The "gate" is the
 master's access control, and `gate.keys` is this master's copy of the cluster's cryptographic keys. "Hello" is
 the RPC with which one master asks another for its view of the cluster. A Supervisor runs named background
 tasks, and restarts those that crash.
@@ -50,11 +50,11 @@ if TYPE_CHECKING:
 
 log = get_logger("master")
 
-TRANSFER_SECONDS = 1.0
-STOP_GRACE_SECONDS = 0.5
+_LEADERSHIP_TRANSFER_TIMEOUT_SECONDS = 1.0
+_ETCD_API_STOP_GRACE_SECONDS = 0.5
 # An empty file in the data directory. It exists from the first step of `orchestra cluster secure` until
 # Raft's log and snapshots hold no unencrypted Secrets, so that a master that restarts finishes the cleanup.
-_PLAIN_FILES_MARKER = "plain-secrets-remain"
+_UNENCRYPTED_FILES_MARKER = "plain-secrets-remain"
 # The authorization rules of the peer port: every method needs the right to connect as a Raft peer.
 _PEER_RULES = {
     path_of(method): requires_right(CONNECT_PEER)
@@ -78,7 +78,7 @@ class EmbeddedBackend:
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
-        # The state of this member's contact with the Raft leader: whether it is cut off, or far behind.
+        # Tracks whether this member cannot serve because it is cut off from the Raft leader or far behind it.
         self.contact = member.contact
         # Maintains this master's own membership: its published addresses, its promotion and its removal.
         self._own_member = OwnMember(settings, member, ask_hello)
@@ -180,13 +180,13 @@ class EmbeddedBackend:
             supervisor.start("promotion", self._own_member.promote)
             supervisor.forget("promotion")
         if self._gate is not None:
-            supervisor.start("old-files", self._replace_plain_files)
+            supervisor.start("old-files", self._replace_unencrypted_files)
             supervisor.forget("old-files")
 
-    async def _replace_plain_files(self) -> None:
-        """Waits until an open cluster is made secure, and replaces Raft's files with unencrypted Secrets."""
+    async def _replace_unencrypted_files(self) -> None:
+        """Once an insecure cluster is made secure, removes the Raft files that hold unencrypted Secrets."""
         keys = self.gate.keys
-        marker = self._settings.data_dir / _PLAIN_FILES_MARKER
+        marker = self._settings.data_dir / _UNENCRYPTED_FILES_MARKER
         if self._started_insecure:
             # Wait until `orchestra cluster secure` has begun. `trust.stage` is the progress of that command.
             await keys.wait_until(lambda: keys.trust.stage != trust_v1_pb2.OPEN)
@@ -249,7 +249,7 @@ class EmbeddedBackend:
         if member.leader != int(member.member_id, 16) or len(voters) < 2:
             return
         try:
-            async with asyncio.timeout(TRANSFER_SECONDS):
+            async with asyncio.timeout(_LEADERSHIP_TRANSFER_TIMEOUT_SECONDS):
                 await member.move_leader()
         except (MembershipRefused, StoreUnavailable, TimeoutError) as error:
             log.info("could not transfer leadership", why=error)
@@ -257,7 +257,7 @@ class EmbeddedBackend:
     async def close(self) -> None:
         """Stops serving etcd's API, and closes the member and its connections to the other masters."""
         if self._etcd is not None:
-            await self._etcd.stop(STOP_GRACE_SECONDS)
+            await self._etcd.stop(_ETCD_API_STOP_GRACE_SECONDS)
         await self._member.close()
         if self._transport is not None:
             await self._transport.close()
@@ -283,10 +283,11 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     try:
         if transport is not None:
             await transport.listen(settings.peer_listen)
+        # For a new data directory, this has the ids and the initial members. Otherwise it is None.
         bootstrap = await prepare_bootstrap(settings, keys)
         if is_new:
             # Save the keys before the store is created. After a crash in between, a store without keys would
-            # be taken for that of an open cluster.
+            # be taken for that of an insecure cluster.
             await asyncio.to_thread(make_data_dir, settings.data_dir)
             await keys.save()
         member = await Member.open(settings.data_dir, settings.name, bootstrap=bootstrap, transport=transport)
@@ -296,7 +297,7 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         raise
     responder.member = member
     if transport is not None:
-        # A watchdog: the member calls this function at each Raft heartbeat interval. If a call is overdue,
+        # A watchdog: the member calls `report_on_time` at each Raft heartbeat interval. If a call is overdue,
         # the event loop is blocked. A thread of the transport then tells the peers that this member is still
         # alive, so that they start no election.
         member.report_on_time = transport.report_on_time

@@ -87,7 +87,7 @@ def _split(fields: Sequence[Field], known: frozenset[bytes]) -> tuple[dict[bytes
         if not name.startswith(b":"):
             others = fields[at:]
             for each in others:
-                _check(*each)
+                _check_regular_field(*each)
             return pseudo, others
         if name not in known or name in pseudo or _has_forbidden_character(value):
             raise _malformed(f"invalid pseudo-header field {name!r}")
@@ -95,7 +95,7 @@ def _split(fields: Sequence[Field], known: frozenset[bytes]) -> tuple[dict[bytes
     return pseudo, ()
 
 
-def _check(name: bytes, value: bytes) -> None:
+def _check_regular_field(name: bytes, value: bytes) -> None:
     """Validates a regular field.
 
     Leading and trailing spaces in the value are allowed, because gRPC libraries send them.

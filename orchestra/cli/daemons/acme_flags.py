@@ -18,7 +18,7 @@ from orchestra.cli.flags import Flag
 from orchestra.objects.network.https import AcmeSettings
 
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
-_VARIABLE: Final = "ORCHESTRA_ACME_DIRECTORY"
+_ENV_VAR: Final = "ORCHESTRA_ACME_DIRECTORY"
 
 
 def _check_directory(text: str) -> None:
@@ -30,7 +30,7 @@ FLAGS = (
     Flag(
         "acme-directory",
         "The directory URL of the ACME server that issues certificates for public host names, or off. "
-        f"Ordering a certificate accepts its terms of service (default: ${_VARIABLE}, else Let's Encrypt).",
+        f"Ordering a certificate accepts its terms of service (default: ${_ENV_VAR}, else Let's Encrypt).",
         check=_check_directory,
     ),
     Flag("acme-ca-file", "CA certificates that verify the ACME server's TLS (PEM; default: the public CAs)."),
@@ -60,7 +60,7 @@ def _read_account_binding(path: str) -> tuple[str, str]:
 
 def acme_settings(options: Any) -> AcmeSettings | None:
     """Returns the settings that these flags describe, or None if ACME is off. Raises: UsageError."""
-    directory = options.acme_directory or os.environ.get(_VARIABLE) or LETS_ENCRYPT
+    directory = options.acme_directory or os.environ.get(_ENV_VAR) or LETS_ENCRYPT
     _check_directory(directory)
     if options.acme_email and not re.fullmatch(r"[^@\s,]+@[^@\s,]+", options.acme_email):
         raise UsageError("--acme-email takes one address, such as ada@example.org")

@@ -4,6 +4,9 @@
 `orchestra __complete -- WORD...` with the words typed so far, the last of which is incomplete or empty.
 `__complete` prints one completion per line, optionally followed by a tab and a description. The single line
 `:files` tells the script to complete file names instead.
+
+A *verb* is the first word of a command, such as `rollout` in `rollout status`. A `Session` is one run of a
+command, with its arguments, its API client and its output.
 """
 
 import asyncio
@@ -18,7 +21,7 @@ from orchestra.objects.kinds import KINDS, NAMESPACE, NODE, POD, Kind, kind_name
 from orchestra.objects.kinds.served import served_named
 
 # The time limit of each API request. It is short, because the user is waiting after pressing Tab.
-_DEADLINE_SECONDS = 1.0
+_TIMEOUT_SECONDS = 1.0
 # Only this many objects are listed to complete a name.
 _NAMES_MAX = 500
 
@@ -124,18 +127,19 @@ Register-ArgumentCompleter -Native -CommandName orchestra -ScriptBlock {
 SCRIPTS = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH, "powershell": _POWERSHELL}
 
 # Commands whose arguments are a resource type and names.
-_RESOURCE_VERBS = {"get", "describe", "delete", "edit", "label", "annotate", "patch", "scale", "wait",
-                   "autoscale", "explain", "expose", "taint", "why",
-                   "rollout status", "rollout history", "rollout undo", "rollout pause", "rollout resume",
-                   "rollout restart",
-                   "set env", "set image", "set resources", "set selector", "set serviceaccount"}  # fmt: skip
-# Commands whose argument is the name of a master (a control plane server), as a member of the Raft group.
+_RESOURCE_COMMANDS = {
+    "get", "describe", "delete", "edit", "label", "annotate", "patch", "scale", "wait", "autoscale",
+    "explain", "expose", "taint", "why",
+    "rollout status", "rollout history", "rollout undo", "rollout pause", "rollout resume", "rollout restart",
+    "set env", "set image", "set resources", "set selector", "set serviceaccount",
+}  # fmt: skip
+# Commands whose argument is the name of a master (a control plane server).
 _MEMBER_COMMANDS = {"member remove", "member promote", "member move-leader"}
 # Commands and flags whose argument is a path.
 _FILE_COMMANDS = {"snapshot save", "snapshot status", "snapshot restore", "snapshot list", "snapshot keys"}
 _FILE_FLAGS = {"filename", "data-dir", "patch-file", "from-file", "from-env-file", "cert", "key"}
 # Commands whose arguments are names of objects of one fixed kind.
-_KIND_BY_VERB: dict[str, Kind] = {"logs": POD, "cordon": NODE, "uncordon": NODE, "drain": NODE}
+_KIND_BY_COMMAND: dict[str, Kind] = {"logs": POD, "cordon": NODE, "uncordon": NODE, "drain": NODE}
 _OUTPUT_FORMATS = ("json", "yaml", "name", "wide", "jsonpath=", "go-template=", "custom-columns=")
 
 
@@ -236,14 +240,14 @@ async def _complete_flag_value(session: Session, flag: Flag, current: str) -> li
 
 
 async def _complete_resources(
-    session: Session, verb: str, words: Sequence[str], current: str, options: object
+    session: Session, command_name: str, words: Sequence[str], current: str, options: object
 ) -> list[str]:
     """Completes a resource type, a name, or TYPE/NAME. `words` are the arguments before `current`."""
     namespace = str(getattr(options, "namespace", "") or session.settings.namespace)
-    if verb in _KIND_BY_VERB:
+    if command_name in _KIND_BY_COMMAND:
         if "/" not in current:
-            return await _complete_object_names(session, _KIND_BY_VERB[verb], current, namespace)
-    elif verb not in _RESOURCE_VERBS:
+            return await _complete_object_names(session, _KIND_BY_COMMAND[command_name], current, namespace)
+    elif command_name not in _RESOURCE_COMMANDS:
         return []
     if "/" in current:
         word, _, prefix = current.partition("/")
@@ -254,6 +258,7 @@ async def _complete_resources(
             else []
         )
     if not words:
+        # Only the last of several types is completed, as in `pods,ser`.
         head, comma, last = current.rpartition(",")
         built_in = [kind.plural for kind in KINDS]
         # `resource` is PLURAL.GROUP, such as widgets.example.com. All versions of a kind have the same one.
@@ -261,7 +266,7 @@ async def _complete_resources(
         names = [*built_in, *custom]
         return [head + comma + name for name in names if name.startswith(last)]
     kind = await _resolve_kind(session, words[0])
-    if kind is None or verb == "explain":
+    if kind is None or command_name == "explain":
         return []
     return [
         name
@@ -273,7 +278,7 @@ async def _complete_resources(
 async def _custom_kinds(session: Session) -> Sequence[Kind]:
     """Returns the kinds of the cluster's CustomResourceDefinitions, or none if the server is too slow."""
     try:
-        async with asyncio.timeout(_DEADLINE_SECONDS):
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
             return await session.custom_kinds()
     except (OrchestraError, TimeoutError):
         return ()
@@ -288,7 +293,7 @@ async def _resolve_kind(session: Session, word: str) -> Kind | None:
 async def _complete_member_names(session: Session, prefix: str) -> list[str]:
     """Returns the names of the masters that begin with `prefix`."""
     try:
-        answer = await session.client.members(timeout=_DEADLINE_SECONDS)
+        answer = await session.client.members(timeout=_TIMEOUT_SECONDS)
     except OrchestraError:
         return []
     return sorted(member.name for member in answer.members if member.name.startswith(prefix))
@@ -297,9 +302,9 @@ async def _complete_member_names(session: Session, prefix: str) -> list[str]:
 async def _complete_object_names(session: Session, kind: Kind, prefix: str, namespace: str) -> list[str]:
     """Returns the names of the objects that begin with `prefix`, or none if the server is too slow."""
     try:
-        async with asyncio.timeout(_DEADLINE_SECONDS):
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
             answer = await session.client.list(
-                kind, namespace if kind.namespaced else "", limit=_NAMES_MAX, timeout=_DEADLINE_SECONDS
+                kind, namespace if kind.namespaced else "", limit=_NAMES_MAX, timeout=_TIMEOUT_SECONDS
             )
     except (OrchestraError, TimeoutError):
         return []

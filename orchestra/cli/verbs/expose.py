@@ -96,15 +96,15 @@ def build_service(
     wanted = list(ports) or list(declared)
     if not wanted:
         raise OrchestraError("couldn't find port via --port flag or introspection")
-    for number, port in enumerate(wanted, 1):
+    for position, port in enumerate(wanted, 1):
         protocols = [protocol] if protocol else declared.get(port, ["TCP"])
         for port_protocol in protocols:
             service_port = service.spec.ports.add(port=port, protocol=port_protocol)
             # These are kubectl's names. A Service's only port needs none.
             if len(protocols) > 1:
-                service_port.name = f"port-{number}-{port_protocol.lower()}"
+                service_port.name = f"port-{position}-{port_protocol.lower()}"
             elif len(wanted) > 1:
-                service_port.name = f"port-{number}"
+                service_port.name = f"port-{position}"
             target_port = parse_port_number(target) if target.isdecimal() else target
             # `intstr.of` builds an IntOrString.
             service_port.targetPort.CopyFrom(intstr.of(target_port or port))

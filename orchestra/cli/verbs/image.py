@@ -65,7 +65,7 @@ async def _run_on_nodes(session: Session, action: Callable[[str], Awaitable[None
         try:
             await action(node)
         except NotSupported:
-            # The master runs Orchestra 0.3.0, a release that lacks the API calls that this command makes.
+            # The master does not know this API call. Orchestra 0.3.0 is the release that lacks it.
             return "error: a master is too old for images (0.3.0): upgrade it"
         except ApiError as error:
             if is_connection_failure(error):
@@ -79,7 +79,7 @@ async def _run_on_nodes(session: Session, action: Callable[[str], Awaitable[None
 
 
 def _raise_failures(failures: Sequence[str]) -> int:
-    """Returns the exit code 0, or raises an error with the distinct lines of `failures`."""
+    """Raises an error with the distinct lines of `failures`. If there are none, returns the exit code 0."""
     if failures:
         raise Reported(list(dict.fromkeys(failures)))
     return 0
@@ -162,7 +162,7 @@ async def _pull_on_node(session: Session, name: str, docker_configs: Sequence[by
         if line != shown and time.monotonic() - shown_at >= _PROGRESS_INTERVAL_SECONDS:
             shown_at = time.monotonic()
             shown = line
-            # Print it on standard error, unless --quiet is given.
+            # `hint` prints on standard error, unless --quiet is given.
             session.hint(line)
 
     image = await session.client.pull_image(

@@ -18,7 +18,7 @@ async def reachable_master_addresses(session: Session) -> list[str]:
     If the configuration has fewer than two, the addresses that the masters advertise are added.
     Raises: UsageError if there is no TCP address at all.
     """
-    # `options` has the command line's flags, and `settings` the user's configuration.
+    # `session` is this run of the command: `options` has its flags, and `settings` the user's configuration.
     # `check_address` returns its argument if that is HOST:PORT or unix:PATH, and raises otherwise.
     configured = [
         check_address(each.strip()) for each in session.options.master or session.settings.server.split(",")
@@ -28,11 +28,13 @@ async def reachable_master_addresses(session: Session) -> list[str]:
         # `members` lists the masters, as members of the Raft group that stores the cluster's data. It raises
         # Forbidden for most users, and NotSupported if the cluster stores its data in an external etcd.
         with contextlib.suppress(Forbidden, NotSupported):
-            members = [each.api_address for each in (await session.client.members()).members]
-            if len(members) > 1 or not addresses:
+            advertised = [each.api_address for each in (await session.client.members()).members]
+            if len(advertised) > 1 or not addresses:
                 # A remote master's loopback address is useless here. `is_loopback` is also true of unix:PATH.
                 is_local_cluster = all(map(is_loopback, configured))
-                reachable = [each for each in members if each and (is_local_cluster or not is_loopback(each))]
+                reachable = [
+                    each for each in advertised if each and (is_local_cluster or not is_loopback(each))
+                ]
                 addresses += [each for each in reachable if not each.startswith("unix:")]
     if not addresses:
         raise UsageError(

@@ -71,7 +71,7 @@ def signed_text(document: bytes, keys: Sequence[rsa.RSAPublicKey]) -> str | None
 
 
 def _packets(data: bytes) -> Iterator[bytes]:
-    """Yields the bodies of the first OpenPGP packets. A corrupt length yields a body that fails to verify."""
+    """Yields the bodies of up to _PACKETS_MAX packets. A corrupt length yields a body that won't verify."""
     for _ in range(_PACKETS_MAX):
         if len(data) < 3:
             return

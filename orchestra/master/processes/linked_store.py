@@ -26,14 +26,16 @@ from orchestra.store.kv.contract import Store, Watch, WatchBatch
 from orchestra.store.mvcc.errors import EmptyKey
 from orchestra.store.mvcc.model import Range, RangeResult, Txn, TxnResult
 
+# The size of the shared memory of a `SharedRevision`: one 64-bit integer.
 REVISION_BYTES: Final = 8
 
 
 class SharedRevision:
     """The store's newest revision, in memory that all processes of a master share.
 
-    The parent sets it before it sends a response to a child. So once one child has acknowledged a write, all
-    other children see a revision that includes the write, and a watch that they start "now" begins after it.
+    The parent sets it before it sends a response to a child. So once one child has told its client that a
+    write has succeeded, all other children see a revision that includes the write, and a watch that they
+    start "now" begins after it.
     """
 
     def __init__(self, memory: mmap.mmap | bytearray) -> None:
@@ -132,7 +134,7 @@ class LinkedStore:
         start = start_revision or self.revision + 1
         number = next(self._numbers)
         batches = self._link.open_stream("watch", number, key, range_end, start, prev_kv)
-        return LinkedWatch(self, self._link, number, batches, start - 1)
+        return LinkedWatch(self, self._link, number, batches, delivered=start - 1)
 
     async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
         """Grants a lease, and returns its id. `lease` is the id to use, or 0 to let the store choose one."""
@@ -165,14 +167,14 @@ class LinkedWatch:
         self._link = link
         self._number = number
         self._batches = batches
-        # The revision up to which the reader has received all matching events.
+        # The revision up to which the consumer has received all matching events.
         self._delivered = delivered
 
     @property
     def read_revision(self) -> int:
         """Every matching event up to this revision has been delivered."""
         revision, caught_up_watches = self._store.trailer
-        # `has_item` means that a batch has arrived which the reader has not taken yet.
+        # `has_item` means that a batch has arrived which the consumer has not taken yet.
         if revision > self._delivered and not self._batches.has_item and self._number in caught_up_watches:
             self._delivered = revision
         return self._delivered

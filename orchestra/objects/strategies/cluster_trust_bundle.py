@@ -37,7 +37,7 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     """
 
     update_requires_resource_version = True
-    # The generic check only requires the name to be valid in a URL path. `validate` checks the rest.
+    # The validation that all kinds share only requires a name that fits in a URL path. `validate` does more.
     name_syntax = "path_segment"
     # The objects have no metadata.generation.
     has_generation = False

@@ -31,10 +31,10 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
         drivers = set[str]()
         # `with_paths` yields each item with its field path, such as "spec.drivers[0]".
         for path, driver in with_paths("spec.drivers", obj.spec.drivers):
-            # This reports an empty name, or one that the validator `names.driver_name` rejects.
+            # Adds an error if the name is empty, or if the validator `names.driver_name` rejects it.
             errors.check_required(f"{path}.name", driver.name, names.driver_name)
-            # `unique` reports a value that is in the set already, and adds it. `check_not_empty` reports an
-            # empty value, and returns whether the value is set.
+            # `unique` adds an error if the name is in `drivers` already, and puts it there. `check_not_empty`
+            # adds an error for an empty value, and returns whether the value is set.
             errors.unique(f"{path}.name", driver.name, drivers)
             if (
                 check_not_empty(errors, f"{path}.nodeID", driver.nodeID)

@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
 _PATH_TYPES = ("Exact", "ImplementationSpecific", "Prefix")
 _HOSTS_SHOWN = 3
-# `describe` requests the backend Services one by one, up to this number. Beyond it, it lists the whole
-# namespace.
+# `describe` requests the backend Services one by one, up to this number. Beyond it, it lists all Services and
+# EndpointSlices of the namespace.
 _SERVICE_QUERIES_MAX = 8
 
 
@@ -65,6 +65,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 errors.check(item_path, host, _host_problem)
             if tls.secretName:
                 errors.check(f"{path}.secretName", tls.secretName, names.dns_subdomain)
+        # Checks spec.ingressClassName, unless it is unset.
         errors.check_if_set("spec", spec, "ingressClassName", names.dns_subdomain)
 
     def validate_create(self, errors: FieldErrors, obj: networking.Ingress) -> None:
@@ -94,13 +95,14 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 )
 
     def warnings(self, obj: networking.Ingress) -> Iterator[Violation]:
+        """Returns the warnings for a create. The first argument of a `Violation` is a field path, or ""."""
         if CLASS_ANNOTATION in obj.metadata.annotations and not obj.spec.HasField("ingressClassName"):
             yield Violation(
                 "",
                 f'annotation "{CLASS_ANNOTATION}" is deprecated, '
                 "please use 'spec.ingressClassName' instead",
             )
-        # A create gets the warnings of an update too. They do not depend on `old`.
+        # `update_warnings` does not use `old`, so it also serves for a create.
         yield from self.update_warnings(new=obj, old=obj)
 
     def update_warnings(self, new: networking.Ingress, old: networking.Ingress) -> Iterator[Violation]:

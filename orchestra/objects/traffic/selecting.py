@@ -40,9 +40,9 @@ class PolicySelections:
         """Yields the names of the policies that select a pod. No policy selects a pod with hostNetwork."""
         if self._selectors and not pod.spec.hostNetwork:
             labels = dict(pod.metadata.labels)
-            for key in self._index.candidates(pod.metadata.namespace, labels):
-                if self._selectors[key].matches(labels):
-                    yield key[1]
+            for namespace, name in self._index.candidates(pod.metadata.namespace, labels):
+                if self._selectors[namespace, name].matches(labels):
+                    yield name
 
     def first_of(self, pod: core.Pod) -> str:
         """Returns the name of a policy that selects a pod, or ""."""

@@ -39,7 +39,7 @@ _NODE_PORT_MAX = 32_767
 _AFFINITY_SECONDS_MAX = 86_400
 _TRAFFIC_DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
 _ONLY_LOAD_BALANCER = "may only be used when `type` is 'LoadBalancer'"
-_SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
+_SOURCE_RANGES_ANNOTATION = "service.beta.kubernetes.io/load-balancer-source-ranges"
 _TOPOLOGY_HINTS = "service.kubernetes.io/topology-aware-hints"
 _TOPOLOGY_MODE = "service.kubernetes.io/topology-mode"
 
@@ -71,7 +71,7 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
     errors.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
     if spec.externalTrafficPolicy and not is_external(spec):
         why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
-        # With externalIPs the error is only lenient, for compatibility with release 0.4.0.
+        # Release 0.4.0 accepted this if externalIPs is set, so the gRPC API then only warns.
         policy_errors = errors.lenient if spec.externalIPs else errors
         policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
@@ -111,9 +111,9 @@ def _validate_annotations(errors: FieldErrors, service: core.Service) -> None:
     if None not in (hints, mode) and hints != mode:
         why = f"must match annotations[{_TOPOLOGY_HINTS}] when both are specified"
         errors.invalid(f"metadata.annotations[{_TOPOLOGY_MODE}]", mode, why)
-    if _SOURCE_RANGES in annotations and not service.spec.loadBalancerSourceRanges:
-        path = f"metadata.annotations[{_SOURCE_RANGES}]"
-        text = annotations[_SOURCE_RANGES].strip()
+    if _SOURCE_RANGES_ANNOTATION in annotations and not service.spec.loadBalancerSourceRanges:
+        path = f"metadata.annotations[{_SOURCE_RANGES_ANNOTATION}]"
+        text = annotations[_SOURCE_RANGES_ANNOTATION].strip()
         if service.spec.type != "LoadBalancer":
             errors.forbidden(path, _ONLY_LOAD_BALANCER)
         if text:
@@ -123,11 +123,11 @@ def _validate_annotations(errors: FieldErrors, service: core.Service) -> None:
 
 def _validate_session_affinity(errors: FieldErrors, spec: core.ServiceSpec) -> None:
     errors.one_of("spec.sessionAffinity", spec.sessionAffinity, ("ClientIP", "None"))
-    timeout = spec.sessionAffinityConfig.clientIP
-    if timeout.HasField("timeoutSeconds") and not 1 <= timeout.timeoutSeconds <= _AFFINITY_SECONDS_MAX:
+    client_ip = spec.sessionAffinityConfig.clientIP
+    if client_ip.HasField("timeoutSeconds") and not 1 <= client_ip.timeoutSeconds <= _AFFINITY_SECONDS_MAX:
         errors.invalid(
             "spec.sessionAffinityConfig.clientIP.timeoutSeconds",
-            timeout.timeoutSeconds,
+            client_ip.timeoutSeconds,
             f"must be between 1 and {_AFFINITY_SECONDS_MAX}, inclusive",
         )
     if spec.HasField("sessionAffinityConfig") and spec.sessionAffinity == "None":
@@ -136,7 +136,7 @@ def _validate_session_affinity(errors: FieldErrors, spec: core.ServiceSpec) -> N
 
 def _validate_ports(errors: FieldErrors, spec: core.ServiceSpec) -> None:
     seen_names = set[str]()
-    seen = set[tuple[int, str]]()
+    seen_ports = set[tuple[int, str]]()
     seen_node_ports = set[tuple[int, str]]()
     for index, port in enumerate(spec.ports):
         path = f"spec.ports[{index}]"
@@ -150,9 +150,9 @@ def _validate_ports(errors: FieldErrors, spec: core.ServiceSpec) -> None:
         validate_port_reference(errors, port.targetPort, f"{path}.targetPort")
         errors.lenient.check_if_set(path, port, "appProtocol", names.qualified_name)
         key = (port.port, port.protocol)
-        if key in seen:
+        if key in seen_ports:
             errors.duplicate(path, f"{port.port}/{port.protocol}")
-        seen.add(key)
+        seen_ports.add(key)
         if port.nodePort:
             _validate_node_port(errors, spec, port, f"{path}.nodePort", seen_node_ports)
 
@@ -201,9 +201,9 @@ def validate_service_status(errors: FieldErrors, new: core.Service, old: core.Se
 def service_warnings(service: core.Service) -> Iterator[Violation]:
     """Warns of the settings that have no effect on this Service."""
     spec = service.spec
-    if _SOURCE_RANGES in service.metadata.annotations and not spec.loadBalancerSourceRanges:
+    if _SOURCE_RANGES_ANNOTATION in service.metadata.annotations and not spec.loadBalancerSourceRanges:
         message = "it is ignored, and blocks no client: use spec.loadBalancerSourceRanges"
-        yield Violation(f"metadata.annotations[{_SOURCE_RANGES}]", message)
+        yield Violation(f"metadata.annotations[{_SOURCE_RANGES_ANNOTATION}]", message)
     if _TOPOLOGY_HINTS in service.metadata.annotations:
         yield WarningWithoutPath(
             f"metadata.annotations[{_TOPOLOGY_HINTS}]",

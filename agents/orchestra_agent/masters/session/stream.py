@@ -58,8 +58,8 @@ class StreamRequests:
     goodbye: wire.Goodbye | None = None
     # Send a heartbeat now.
     send_heartbeat: bool = False
-    # The leader has asked the agent to test its connections to all masters, and the test has finished. The
-    # next heartbeat says so.
+    # The agent has tried to connect to every master, as the leader has asked with `Welcome.try_masters`. The
+    # next heartbeat is marked as the answer to that request.
     has_tried_masters: bool = False
     # Drop the connection without a Goodbye, because the machine has lost its IP address.
     reconnect: bool = False
@@ -109,7 +109,7 @@ class SessionStream:
         self.has_said_goodbye = False
         self._interval_s = _HEARTBEAT_DEFAULT_S
         # The sequence number of the newest batch that may be acknowledged, and of the newest that has been.
-        self._applied = self._applied_sent = 0
+        self._sequence_to_ack = self._sequence_acked = 0
         # The batches that are applied but not yet acknowledged, oldest first. Each has its sequence number,
         # and the task, if any, that ends when the node's Service routing and ingress proxy have applied it.
         self._unacknowledged: deque[tuple[int, asyncio.Task[None] | None]] = deque()
@@ -127,8 +127,9 @@ class SessionStream:
         register = message.register
         # This tells the master that the agent's version understands the pace.
         register.follows_pace = True
-        # This is true only at start-up. It allows the master of a large cluster to answer with Refused and a
-        # list of all masters. The agent then connects to a random one, which spreads the agents over them.
+        # This is true until the newly started agent has settled on a master. The master of a large cluster
+        # may then answer with Refused and a list of all masters. The agent connects to a random one of them,
+        # which spreads the load.
         register.may_choose_master = context.masters.may_choose_master
         # If the agent has a receipt, this puts it into `register`, and removes the pod statuses that it
         # confirms. The result is those statuses.
@@ -237,6 +238,7 @@ class SessionStream:
                     # by `extension_ms`.
                     context.registration.renew_lease(message.heard.asked_ns, message.heard.extension_ms)
                 case "receipt":
+                    # The outbox keeps the receipt for the next Register, unless a pod was reported meanwhile.
                     context.outbox.take_receipt(message.receipt)
                 case "drained":
                     # No node routes new connections to this deleted pod any more, so it may be stopped.
@@ -288,13 +290,13 @@ class SessionStream:
         self._acknowledge()
 
     def _acknowledge(self, _: object = None) -> None:
-        """Advances `_applied` up to the first batch whose task is still running, and wakes `_send`."""
+        """Advances `_sequence_to_ack` to just before the first unfinished batch, and wakes `_send`."""
         while self._unacknowledged:
             sequence, task = self._unacknowledged[0]
             if task is not None and not task.done():
                 break
             self._unacknowledged.popleft()
-            self._applied = sequence
+            self._sequence_to_ack = sequence
         self._context.requests.wake.set()
 
     async def _send(self) -> None:
@@ -332,11 +334,12 @@ class SessionStream:
             if requests.send_heartbeat:
                 requests.send_heartbeat = False
                 next_heartbeat = loop.time()
-            if self._applied > self._applied_sent:
-                self._applied_sent = self._applied
-                await self._write(wire.AgentMessage(applied=wire.Applied(sequence=self._applied)))
+            if self._sequence_to_ack > self._sequence_acked:
+                self._sequence_acked = self._sequence_to_ack
+                await self._write(wire.AgentMessage(applied=wire.Applied(sequence=self._sequence_to_ack)))
             # A short pause lets further reports share one message.
-            await context.outbox.wait_for_more(closing=requests.goodbye is not None)
+            is_agent_exiting = requests.goodbye is not None
+            await context.outbox.wait_for_more(closing=is_agent_exiting)
             await context.outbox.send(self._write)
             if context.masters.is_large_cluster and context.outbox.pod_report_count != reports:
                 reports = context.outbox.pod_report_count

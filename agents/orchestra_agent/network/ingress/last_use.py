@@ -46,8 +46,8 @@ class LastUseTracker:
             if any(address in counters.old_worker_endpoints for address in endpoints.get(service, ()))
         }
         for port, service in services.items():
-            open_requests, total = counters.requests.get(port, (0, 0))
-            totals[service] += total
+            open_requests, requests_since_reload = counters.requests.get(port, (0, 0))
+            totals[service] += requests_since_reload
             if open_requests:
                 busy.add(service)
         before = self._readings

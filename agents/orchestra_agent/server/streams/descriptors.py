@@ -4,7 +4,7 @@ import asyncio
 import os
 from collections.abc import Callable
 
-# The size of one read. From 128 KiB on, malloc may call mmap for each buffer, which is slower.
+# The size of one read. It stays below 128 KiB, where malloc may start to use the slower mmap for each buffer.
 READ_SIZE_BYTES = 120 << 10
 
 
@@ -59,17 +59,17 @@ class AsyncFile:
         for waiter in self._waiters:
             _resolve(waiter)
 
-    async def _ready(self, watch: Callable[..., object], forget: Callable[[int], object]) -> None:
-        """Waits until the file is readable or writable, depending on the event loop's method `watch`."""
+    async def _ready(self, register: Callable[..., object], unregister: Callable[[int], object]) -> None:
+        """Waits until the file is ready. `register` is the event loop's `add_reader` or `add_writer`."""
         waiter: asyncio.Future[None] = self._loop.create_future()
-        watch(self.fd, _resolve, waiter)
+        register(self.fd, _resolve, waiter)
         self._waiters.add(waiter)
         try:
             await waiter
         finally:
             self._waiters.remove(waiter)
             if self.fd >= 0:
-                forget(self.fd)
+                unregister(self.fd)
 
 
 def _resolve(waiter: asyncio.Future[None]) -> None:

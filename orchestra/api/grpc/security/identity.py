@@ -4,6 +4,9 @@ A node's agent calls `Join` once with a join token (like Kubernetes' bootstrap t
 rotations of the certificate authority, and `CreateToken` for the tokens that its pods mount. Users call
 `CreateToken`, too. Any master (control-plane server) serves the calls, which
 `protos/orchestra/pb/identity_v1.proto` documents.
+
+`CALLER` is a context variable with the authenticated caller of the current RPC. Its `credential` is the ID of
+the stored credential, such as a join token or a node's key, with which the caller has authenticated.
 """
 
 import contextlib
@@ -55,9 +58,8 @@ def checked_join(gate: Gate, name: str, context: Context) -> Iterator[str]:
     if problem := dns_subdomain(name):
         raise BadRequest(f'the name "{name[:64]}" is not valid: {problem}')
     caller = CALLER.get()
-    # Only a caller with a join token lacks the group system:authenticated. `credential` is the ID of the
-    # stored credential, such as a token or a node's key, with which the caller has authenticated.
     try:
+        # Only a caller with a join token lacks the group system:authenticated.
         yield "" if AUTHENTICATED in caller.user.groups else caller.credential
     except (Unauthorized, AlreadyExists) as error:
         gate.log_refusal("Join", context.peer(), error)
@@ -83,14 +85,14 @@ class IdentityService:
 
     async def Join(self, request: pb.JoinRequest, context: Context) -> pb.Certificate:
         await self._gate.credential_cache.wait_ready()
-        with checked_join(self._gate, request.name, context) as token:
+        with checked_join(self._gate, request.name, context) as token_id:
             node = None
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", request.name)
             # This stores the public key as the node's credential. With a join token, it raises AlreadyExists
             # if the Node exists (`is_taken`) and already has another key.
             await self._credentials.join_node(
-                request.name, request.public_key, token, is_taken=node is not None
+                request.name, request.public_key, token_id, is_taken=node is not None
             )
         return self._keys.certificate(node_user(request.name).name, request.public_key)
 
@@ -101,9 +103,10 @@ class IdentityService:
         """
         keys = self._keys
         caller = CALLER.get()
-        # Wait until this master can issue certificates. A cluster that began without TLS is secured in the
-        # stages OPEN, PREPARING, MOVING (nodes get certificates) and SECURE (credentials are required).
-        # `has_keyring` means that this master has the certificate authority's private keys.
+        # Wait until this master can issue certificates. `trust` has the cluster's CA certificates, and its
+        # stage. A cluster that began without TLS is secured in the stages OPEN, PREPARING, MOVING (nodes get
+        # certificates) and SECURE (credentials are required). `has_keyring` means that this master has the
+        # certificate authority's private keys.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # Wait for the latest changes. A stale cache may have CA certificates that the caller has replaced.
         await self._gate.credential_cache.catch_up()
@@ -223,7 +226,8 @@ class IdentityService:
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
         # The first pod of a new namespace may come before the controller has created the account. The caller
-        # may have no right to create it, so write as the master itself. `guards` are extra preconditions.
+        # may have no right to create it. `guarded` returns a store that writes as the master itself, and adds
+        # the preconditions `guards` to each write.
         store_without_caller_checks = self._objects.guarded(guards=())
         await create_default_account(store_without_caller_checks, namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
@@ -232,8 +236,7 @@ class IdentityService:
 def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
     """Whether a pod mounts a token without an audience, by automounting or in a projected volume.
 
-    Automounting usually adds such a volume, but pods that the earlier release Orchestra 0.4.0 created lack
-    it.
+    Automounting usually adds such a volume, but pods that were created by Orchestra 0.4.0 lack it.
     """
     # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
     return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))

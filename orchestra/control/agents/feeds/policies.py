@@ -43,8 +43,8 @@ log = get_logger("agents")
 # The interval between *sweeps*. A sweep removes from each node the policies that have selected no pod there
 # since the previous sweep.
 SWEEP_SECONDS: Final = 15.0
-# A larger policy is compiled in a thread.
-_SMALL_BYTES: Final = 8192
+# A policy whose serialized spec is larger than this is compiled in a thread.
+_INLINE_COMPILE_BYTES_MAX: Final = 8192
 
 
 class PolicyFeed:
@@ -63,7 +63,7 @@ class PolicyFeed:
         self._endpoints = informers.of(ENDPOINTS)
         self._sessions = sessions
         self._release = release
-        # The informers that `ObjectFeed` has to include when it waits for its own to catch up with the store.
+        # When `ObjectFeed` waits for its informers to catch up with the store, it also waits for these.
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # The model. It is None while the cluster has no policies.
         self._model: NodePolicyTracker | None = None
@@ -148,6 +148,7 @@ class PolicyFeed:
 
     def _has_to_wait(self, old: core.Pod | None, new: core.Pod) -> bool:
         """Whether a pod must be held: it is new on its node or has new labels, and policies may select it."""
+        # `has_seen` is whether the informer has every change of a policy up to that revision.
         if self._model is None and self._policies.has_seen(int(new.metadata.resourceVersion)):
             return False
         if new.spec.hostNetwork or self._sessions.get(new.spec.nodeName) is None:
@@ -207,7 +208,8 @@ class PolicyFeed:
 
     async def _work(self) -> None:
         while self._has_changes() or self._waiting or self._is_sweep_due:
-            waiting = len(self._waiting)
+            # This pass serves only the calls of `wait_until_applied` that are waiting already.
+            waiter_count = len(self._waiting)
             pods = self._changed_pods
             try:
                 await self._run_pass()
@@ -220,9 +222,9 @@ class PolicyFeed:
                 for session in self._sessions:
                     session.outbox.close(Unavailable("the master has lost track of policies: dial again"))
                 continue
-            for done in self._waiting[:waiting]:
+            for done in self._waiting[:waiter_count]:
                 done.set()
-            del self._waiting[:waiting]
+            del self._waiting[:waiter_count]
             # `has_unused` is whether a node still has a policy that it no longer needs.
             if self._model is not None and self._model.has_unused and self._sweep is None:
                 self._sweep = asyncio.get_running_loop().call_later(SWEEP_SECONDS, self._sweep_now)
@@ -295,22 +297,21 @@ class PolicyFeed:
         for key in sorted(policies, key=lambda key: self._policies.get(*key) is None):
             compiled = None
             if (policy := self._policies.get(*key)) is not None:
-                is_large = policy.spec.ByteSize() > _SMALL_BYTES
+                is_large = policy.spec.ByteSize() > _INLINE_COMPILE_BYTES_MAX
                 compiled = await compute_in_thread_if(
                     is_large, partial(compile_one, policy), queue_name="network-policies"
                 )
             await self._run_steps(model.set_policy(key, compiled))
 
     async def _run_steps(self, steps: Iterable[None]) -> None:
-        """Exhausts a generator that does work in steps, and yields to the event loop when that is due."""
+        """Runs a change of the model, which is a generator. Other tasks may run between its steps."""
         for _ in chain(steps, [None]):
             await yield_if_due()
 
     def _send(self, nodes: Collection[str], update: "PolicyUpdate") -> None:
-        """Queues an update ahead of the outboxes' ordinary updates, so that it arrives before any pod."""
+        """Queues an update at the front of the nodes' outboxes, so that it arrives before any queued pod."""
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:
-            # An `Order` is one message to an agent. `update.piece` is the policy, group or member as
-            # protobuf.
+            # An `Order` adds or removes one object on an agent: here a policy, group or member (`piece`).
             sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:

@@ -126,7 +126,7 @@ class PodLoads:
         expires_ns = self._clock.monotonic_ns() + EXPIRY_NS
         # The uids of the pods in whose usage the agent has detected a sharp rise.
         risen = set(report.risen)
-        # An ordered set.
+        # A dict, so that each autoscaler is notified once, and in a deterministic order.
         keys_to_notify: dict[Hashable, None] = {}
         for pod in report.pods:
             followed = self._pods.get(pod.uid)

@@ -4,6 +4,7 @@
 - `ephemeral_volumes` creates the claims of generic ephemeral volumes.
 - `storage_classes` creates the StorageClasses that come with Orchestra, `local` and `replicated`.
 - `attributes_classes` removes the finalizer of a deleted VolumeAttributesClass once it is unused.
-- `volume_copies` moves, snapshots, restores and replicates volume data. `volume_copy_inputs` reads its input.
+- `volume_copies` moves, snapshots, restores and replicates volume data.
+- `volume_copy_inputs` reads the objects on which `volume_copies` bases its decisions.
 - `plans` computes the next step for a claim or a volume, without I/O. The controllers carry it out.
 """

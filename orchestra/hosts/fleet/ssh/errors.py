@@ -9,9 +9,9 @@ import re
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 
 _LINE_LENGTH_MAX = 300
-# Each entry is a pattern for a line of ssh's output, and the template of the message. The first match counts.
-# {host} is the host, {login} ssh's arguments to reach it, {forget} the command that removes its key from
-# known_hosts, and {line} the matching line.
+# Each entry is a pattern for a line of ssh's output, and the template of the message. The first entry that
+# matches is used. {host} is the host, {login} ssh's arguments to reach it, {forget} the command that removes
+# its key from known_hosts, and {line} the matching line.
 _SSH_MESSAGES = (
     (
         "IDENTIFICATION HAS CHANGED",

@@ -63,7 +63,7 @@ def start(
     def become_program() -> None:
         building.close()
         # This is a file descriptor, or -1 if the second process has failed.
-        mount_namespace = user_namespaces.await_root(waiting)
+        mount_namespace = user_namespaces.receive_mount_namespace(waiting)
         if mount_namespace >= 0:
             # PID 1 has inherited its cgroups and its user namespace, so it has neither to join.
             run({**config, "cgroup_files": []}, mount_namespace, None)

@@ -41,8 +41,9 @@ class UserNamespace(Serializable):
     def __init__(self, first_id: int, fd: int, lock: int) -> None:
         # The node's uid and gid for the pod's root user. The pod's other ids follow.
         self.first_id = first_id
-        # File descriptors that keep the namespace alive, and that keep its range of ids reserved.
+        # The namespace's file descriptor, which keeps it alive.
         self.fd = fd
+        # A file descriptor that keeps other pods from getting the same range of ids while it is open.
         self.lock = lock
 
     @classmethod
@@ -51,12 +52,12 @@ class UserNamespace(Serializable):
         return cls(0, -1, -1)
 
     @classmethod
-    def make(cls, pod: str, record: str) -> Self:
-        """Creates the user namespace of the pod whose uid is `pod`. Raises: OSError.
+    def make(cls, pod_uid: str, range_path: str) -> Self:
+        """Creates a pod's user namespace. Raises: OSError.
 
-        Its range of ids is saved in the file `record`, so that the pod gets the same range after a restart.
+        Its range of ids is saved at `range_path`, so that the pod gets the same range after a restart.
         """
-        first_id, lock = id_ranges.reserve(pod, record)
+        first_id, lock = id_ranges.reserve(pod_uid, range_path)
         try:
             return cls(first_id, _create_namespace(first_id), lock)
         except OSError:
@@ -120,14 +121,13 @@ class UserNamespace(Serializable):
             elif not stat.S_ISCHR(os.fstat(fd).st_mode):
                 os.fchown(fd, self.first_id, self.first_id)
         self.become_root()
-        # The first item of `cgroup_view` describes the container's mounts at /sys/fs/cgroup.
-        _, has_cgroup_namespace = config["cgroup_view"]
+        _cgroup_mounts, has_cgroup_namespace = config["cgroup_view"]
         if has_cgroup_namespace:
             syscalls.unshare(syscalls.CLONE_NEWCGROUP)
         if has_made_root:
             syscalls.unshare(syscalls.CLONE_NEWNS)
             if config["hand_over_fd"] >= 0:
-                _hand_over_root(config["hand_over_fd"])
+                _send_mount_namespace(config["hand_over_fd"])
 
 
 def fork_pid_1(fork: Callable[[], int], enter: Callable[[], None], run: Callable[[], None]) -> int:
@@ -160,15 +160,15 @@ def fork_pid_1(fork: Callable[[], int], enter: Callable[[], None], run: Callable
         return pid
 
 
-def _hand_over_root(channel: int) -> NoReturn:
-    """Sends the mount namespace with the new root file system to the caller of `await_root`, and exits."""
+def _send_mount_namespace(channel: int) -> NoReturn:
+    """Sends the mount namespace with the new root file system to PID 1, and exits."""
     namespace = os.open("/proc/self/ns/mnt", os.O_RDONLY)
     rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, namespace.to_bytes(4, sys.byteorder))
     socket.socket(fileno=channel).sendmsg([b"+"], [rights])
     os._exit(0)
 
 
-def await_root(channel: socket.socket) -> int:
+def receive_mount_namespace(channel: socket.socket) -> int:
     """Returns the mount namespace that `UserNamespace.enter` sends, or -1 if that process has failed."""
     _, rights, _, _ = channel.recvmsg(1, socket.CMSG_LEN(4), socket.MSG_CMSG_CLOEXEC)
     return int.from_bytes(rights[0][2], sys.byteorder) if rights else -1

@@ -106,6 +106,7 @@ def tally_of(job: batch.Job, pods: Sequence[core.Pod]) -> JobTally:
 
 
 def _is_last_try(job: batch.Job, ending: PodEnding) -> bool:
+    """Whether this pod's ending makes its completion index fail permanently."""
     counted_failures, _ = ending.failures
     return ending.verdict is PodVerdict.FAIL_INDEX or counted_failures > job.spec.backoffLimitPerIndex
 
@@ -150,10 +151,10 @@ def write_tally(
             uids[:] = kept
     # Write 1: add the uids of newly ended pods, except for pods that must stay until their index is retried.
     retained_uids = {ending.pod.metadata.uid for ending in tally.awaiting_retry.values() if may_retry}
-    to_list = [ending for ending in tally.new_endings if ending.pod.metadata.uid not in retained_uids][
-        : max(0, PODS_PER_RECONCILE_MAX - len(listed_in_status))
-    ]
-    for ending in to_list:
+    countable = [ending for ending in tally.new_endings if ending.pod.metadata.uid not in retained_uids]
+    free_slots = max(0, PODS_PER_RECONCILE_MAX - len(listed_in_status))
+    counted_now = countable[:free_slots]
+    for ending in counted_now:
         if ending.counts_as_failed:
             uncounted.failed.append(ending.pod.metadata.uid)
         elif ending.verdict is PodVerdict.SUCCESS and not indexed:
@@ -163,4 +164,4 @@ def write_tally(
         status.completedIndexes = str(tally.completed_indexes)
     if job.spec.HasField("backoffLimitPerIndex"):
         status.failedIndexes = str(tally.failed_indexes)
-    return [*tally.listed_in_status, *(ending.pod for ending in to_list)]
+    return [*tally.listed_in_status, *(ending.pod for ending in counted_now)]
