@@ -2,8 +2,8 @@
 
 All tasks that are woken together run in the next iteration, and the loop handles no I/O until each has
 reached its next `await`. Waking thousands at once would therefore block it. That many are affected when a
-master (a control-plane server) closes the streams of all node agents, or when a connection with many open
-calls is lost.
+master (a control-plane server) closes the gRPC streams of all node agents, or when a connection with many
+open calls is lost.
 """
 
 import asyncio

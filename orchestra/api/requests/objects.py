@@ -59,9 +59,9 @@ def parse_resource_version(resource_version: str) -> int:
 async def first_readable_revision(store: Store, attributes: Attributes, revision: int) -> int:
     """Checks whether the caller may read the request's namespace as it was at the store's `revision`.
 
-    Returns 0 if it may. Otherwise it returns the revision at which the namespace was created. Earlier
-    revisions can hold the objects of a deleted namespace with the same name, so reading them needs a
-    cluster-wide permission.
+    Revisions from before the namespace was created can hold the objects of a deleted namespace with the same
+    name, so reading them needs a cluster-wide permission. If the caller needs that permission and lacks it,
+    this returns the revision at which the namespace was created. Otherwise it returns 0.
     """
     caller = CALLER.get()
     if revision <= 0 or not attributes.namespace or caller.user.is_superuser:

@@ -10,11 +10,11 @@ Besides exec and attach, a StreamRequest can ask for:
 - `port`: a connection to a pod's port, or with `port.node` to a port of that node. `port.for_master` marks a
   tunnel that a master opens for itself, to call a webhook or an aggregated API server.
 - `node_log`: the contents of a node's log folder.
-- `use`: an empty stream that ends at the leader. Orchestra can scale an idle Service's workload to zero, and
-  the Service named in `use` does not count as idle while this stream is open.
+- `use`: Orchestra can scale an idle Service's workload to zero. The Service named in `use` does not count as
+  idle while this stream is open. The leader answers it without an agent, and it carries no data.
 
 An `Unavailable` error with `not_done` set tells the caller that the request had no effect, and may safely be
-retried. This module sets it if a Ready node's agent has yet to connect to a new leader.
+retried. For example, this module sets it if a Ready node's agent has yet to connect to a new leader.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -88,7 +88,7 @@ class PodStreams:
         options.container = choose_container(pod, options.container)
         _validate_log_options(options)
         if (session := hub.session(pod.spec.nodeName)) is not None:
-            # Log timestamps come from the node's clock. Shift `since_time` in place by that clock's offset.
+            # Log timestamps come from the node's clock, so convert `options.since_time` to that clock.
             session.clock.translate_to_send(options)
 
         def make_open_message(id_: str) -> agent.MasterMessage:
@@ -251,6 +251,7 @@ async def open_stream(
     """
     relay = hub.relays.open(session.node, f"the {description}", inputs, for_master=for_master)
     try:
+        # The outbox is the queue of messages that go to the agent through its session.
         session.outbox.send(make_open_message(relay.id))
         async for message in relay.outputs():
             yield message

@@ -24,7 +24,7 @@ async def _exec(session: Session) -> int:
     if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
     # For TYPE/NAME, this picks one pod of that workload or Service.
-    pod, _named_object = await pod_named(session, session.arguments[0])
+    pod, _ = await pod_named(session, session.arguments[0])
     container = container_named(session, pod, options.container)
     if session.blocking_reader is not None:
         exit_code = session.blocking_reader.run_command(

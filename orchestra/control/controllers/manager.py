@@ -112,7 +112,7 @@ class ControllerGroup:
         # Tracks the kinds that extension API servers (APIServices) serve, and caches their objects' metadata.
         self._apis = apis = AggregatedApis(context)
         garbage_collector = GarbageCollector(context, apis)
-        # Imports and starts the HorizontalPodAutoscaler controller once the cluster has an autoscaler.
+        # Imports and starts the HorizontalPodAutoscaler controller once the first such object exists.
         self.autoscaling = AutoscalingLoader(context, apis)
         # For scale to zero: the workloads that may be scaled to zero replicas while their Services are
         # unused, and the agents' reports about the use of those Services.
@@ -120,8 +120,8 @@ class ControllerGroup:
             informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng)
         )
         self.service_use = ServiceUse(self.scale_to_zero_index)
-        # A `Controller` that gets this function calls it for the minimum time between two reconciles of one
-        # object. That time is 0 unless very many pods are changing, as in a large rollout.
+        # The minimum time between two reconciles of one object, as a function that a `Controller` can call.
+        # It returns 0 except during a burst of pod changes, as in a large rollout.
         burst_cooldown_ns = context.bursts.cooldown_ns
         self.controllers: tuple[AnyController, ...] = (
             # A lost node (one whose agent has disconnected) needs two consecutive writes, for its condition
@@ -129,8 +129,8 @@ class ControllerGroup:
             Controller("node-lifecycle", self.nodes, 4 * workers),
             # `evictions` is the reconciler that deletes the pods of tainted nodes.
             Controller("taint-eviction", self.nodes.evictions, workers),
-            # `cut_off` is a set of node names, which is filled when many nodes are lost at once. This
-            # controller treats their pods as not ready, without waiting for each pod's status to be updated.
+            # When many nodes are lost at once, their names are added to `cut_off`. This controller treats the
+            # pods of those nodes as not ready, without waiting for each pod's status to be updated.
             Controller(
                 "endpointslice",
                 EndpointSlicesReconciler(context, self.scale_to_zero_index, self.nodes.cut_off),
@@ -211,7 +211,7 @@ class ControllerGroup:
         """Starts every controller under the supervisor, which restarts those that crash."""
         supervisor.start("aggregated-apis", self._apis.run)
         supervisor.start("autoscaling", self.autoscaling.run)
-        # The controller that scales idle workloads to zero replicas.
+        # "sleep" is the task name of the controller that scales idle workloads to zero replicas.
         supervisor.start("sleep", self._run_scale_to_zero)
         for controller in self.controllers:
             queue_length = partial(len, controller.queue)

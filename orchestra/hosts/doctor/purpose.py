@@ -70,7 +70,7 @@ class MachinePurpose:
 
     @property
     def ports_to_be_bound(self) -> list[RolePort]:
-        """The ports of the roles that are not installed yet, which have to be free."""
+        """The ports that have to be free: those of the roles that are not installed yet, except WEB_PORTS."""
         ports = (
             (self.api_port, self.peer_port, VXLAN_PORT)
             if self.has_pod_network

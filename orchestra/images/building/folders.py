@@ -65,7 +65,7 @@ def entries_of(
         prefix, rules, inherited = waiting.pop()
         gitignore = folder / prefix / ".gitignore"
         if uses_gitignore and os.path.lexists(gitignore):
-            rules = [_rules(gitignore, prefix), *rules]
+            rules = [_read_gitignore(gitignore, prefix), *rules]
         for each in list(os.scandir(folder / prefix)):
             path = prefix + each.name
             is_folder = each.is_dir(follow_symlinks=False)
@@ -112,7 +112,8 @@ def _is_ignored(rules: Sequence[_Rules], path: str) -> bool:
     return next((verdict for each in rules if (verdict := each(path)) is not None), False)
 
 
-def _rules(file: Path, prefix: str) -> _Rules:
+def _read_gitignore(file: Path, prefix: str) -> _Rules:
+    """Parses a .gitignore. `prefix` is its folder within the tree, such as "src/", or "" at the top."""
     from pathspec import GitIgnoreSpec
 
     try:

@@ -52,8 +52,8 @@ _dumps = large_json.encoder(allow_nan=False, check_circular=False)
 # A table for str.translate that deletes line breaks.
 _LINE_ENDS = dict.fromkeys(map(ord, "\r\n"))
 # The zero values that a null stands for, by shape: as a value in a map, and as an item of a list.
-_ZEROS: dict[Shape, str] = {Shape.STRING: "", Shape.BYTES: "", Shape.QUANTITY: "0"}
-_ITEM_ZEROS: dict[Shape, object] = {**_ZEROS, Shape.INT32: 0, Shape.INT64: 0, Shape.OBJECT: {}}
+_MAP_VALUE_ZEROS: dict[Shape, str] = {Shape.STRING: "", Shape.BYTES: "", Shape.QUANTITY: "0"}
+_ITEM_ZEROS: dict[Shape, object] = {**_MAP_VALUE_ZEROS, Shape.INT32: 0, Shape.INT64: 0, Shape.OBJECT: {}}
 
 # A path as a linked list, cheap to extend: the parent's path and the last step. None is the root.
 _PathLink: TypeAlias = tuple[Any, str | int] | None
@@ -141,17 +141,17 @@ class _Decoder:
                 and type(value) is dict
                 and not (field.is_list or field.is_map or field.inline_path or field.sensitive)
             ):
-                # The fast path for a plain nested object.
+                # The fast path for a single nested object.
                 inner = getattr(message, key)
                 inner.SetInParent()
                 self.fill(field.schema, inner, value, (path, key))
             elif value is not None:
-                first = len(self.problems)
+                first_new_problem = len(self.problems)
                 self.fill_field(
                     field, field.holder(message) if field.inline_path else message, value, (path, key)
                 )
                 if field.sensitive:
-                    self.redact(first, value)
+                    self.redact(first_new_problem, value)
 
     def fill_custom(self, schema: Schema, message: Any, data: dict[Any, Any]) -> None:
         """Fills a CustomObject, which keeps all fields except apiVersion, kind and metadata as JSON text."""
@@ -169,9 +169,9 @@ class _Decoder:
         for index in range(first, len(self.problems)):
             problem = self.problems[index]
             key = problem.path[-1]
-            wrong = value.get(key) if isinstance(key, MapKey) and isinstance(value, dict) else value
+            secret = value.get(key) if isinstance(key, MapKey) and isinstance(value, dict) else value
             # This shortens `got 5 (a number)` to `got a number`.
-            message = without_value(problem.message, wrong)
+            message = without_value(problem.message, secret)
             self.problems[index] = FieldProblem(problem.path, message, problem.reason, sensitive=True)
 
     def report_unknown_field(self, schema: Schema, key: Any, path: _PathLink) -> None:
@@ -234,7 +234,7 @@ class _Decoder:
             item_path = (path, MapKey(key))
             if item is None:
                 # As in Go, a null in a map is the zero value. So a YAML label without a value is "".
-                item = _ZEROS.get(field.shape)
+                item = _MAP_VALUE_ZEROS.get(field.shape)
             try:
                 if field.shape in _MESSAGE_SHAPES:
                     self.fill_message(field, values[key], item, item_path)

@@ -6,8 +6,8 @@ operation, API version and subresource. A `WriteScope` describes the write: its 
 API version (`form`) and its Unix time (`seconds`).
 
 A `VersionForm` is one API version of the object's kind. Its `message` is that version's protobuf class, and
-`from_stored` converts a stored object to it. `layout_in` returns the version's schema for server-side apply,
-which says, for example, which lists are atomic.
+`from_stored` converts a stored object to it. `layout_in` returns the version's merge rules for server-side
+apply, which say, for example, which lists are atomic.
 
 A `Schema` describes how a protobuf message maps to JSON. `Schema.direct` maps each protobuf field number to a
 `Field`, which has these attributes:
@@ -59,9 +59,9 @@ def entries_after_update(
     written = own_changes and ownable(own_changes.written)
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)
-        before = entries.get(owner, ManagedEntry(api_version=version, fields={}))
+        old_entry = entries.get(owner, ManagedEntry(api_version=version, fields={}))
         fields = field_sets.union(new_entries[owner].fields, written) if owner in new_entries else written
-        new_entries[owner] = before.with_fields(fields)._replace(seconds=scope.seconds)
+        new_entries[owner] = old_entry.with_fields(fields)._replace(seconds=scope.seconds)
     # This merges the oldest Update entries if there are too many.
     return cap_update_entries(new_entries)
 
@@ -84,7 +84,7 @@ def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any],
         name = field.name
         if name == "managedFields" or old_value == new_value:
             continue
-        # A list that is neither a map (by `map_keys`) nor a set is atomic.
+        # A list is atomic unless its x-kubernetes-list-type is map (`map_keys`) or set (`list_set`).
         if field.is_list and old_value and new_value and not (field.map_keys or field.list_set):
             old_value, new_value = _shorten_atomic_lists(old_value, new_value)
         # A nested object is compared field by field only if both the old and the new JSON have it. Even an

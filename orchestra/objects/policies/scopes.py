@@ -17,8 +17,8 @@ class QuotaScope(NamedTuple):
     """One scope of a ResourceQuota: the kind that it applies to, and how an object is tested."""
 
     kind: Kind
-    # Returns whether an object is in the scope. The scopes PriorityClass and VolumeAttributesClass set
-    # `has_names`. They instead return class names, such as {"high-priority"}, for a scopeSelector to match.
+    # Returns whether an object is in the scope. If `has_names` is true (for PriorityClass and
+    # VolumeAttributesClass), it returns the names of the object's classes instead, such as {"high-priority"}.
     value: Callable[[Any], bool | set[str]]
     has_names: bool = False
 

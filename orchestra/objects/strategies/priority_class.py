@@ -71,4 +71,5 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
         return [obj.metadata.name, str(obj.value), default, age(obj.metadata, now_ns), obj.preemptionPolicy]
 
 
+# `strategy_of(kind)` imports this module and returns this object.
 STRATEGY = PriorityClassStrategy()

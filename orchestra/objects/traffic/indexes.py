@@ -58,7 +58,7 @@ class _BucketStore(Generic[K]):
             del self._keys[bucket]
 
     def _least_used_buckets(self, namespace: str, selector: Selector) -> list[_Bucket]:
-        """Returns the buckets of the selector's requirement whose buckets hold the fewest keys.
+        """Picks the selector's requirement that has the fewest keys in its buckets, and returns the buckets.
 
         Without an `In` or `Exists` requirement, it returns the bucket for any labels in the namespace.
         """

@@ -1,16 +1,17 @@
-"""Lets a violation carry a second field path and reason: those that Kubernetes reports for the same error.
+"""Lets a validation error carry a second field path and reason: those that Kubernetes reports for it.
 
-Orchestra's own path leads to the offending value, so that the command line can show its line in a manifest.
-Kubernetes often names the enclosing list or map instead, or a path that does not exist in the object.
-Programs compare the causes in an error's Status with Kubernetes', so REST clients get "Kubernetes' version"
-of a violation: the same error with Kubernetes' path and reason.
+A `Violation` is one validation error: the named tuple (path, message, reason). Its path leads to the
+offending value, so that the command line can show its line in a manifest. Kubernetes often names the
+enclosing list or map instead, or a path that does not exist in the object. Programs compare the causes in an
+error's Status with Kubernetes', so REST clients get "Kubernetes' version" of a violation: the same error with
+Kubernetes' path and reason.
 
 A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The
 write path in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
 
-A `Violation` is one validation error: the named tuple (path, message, reason). It is *lenient* if the earlier
-release Orchestra 0.4.0 accepted such objects. So that old clients still work, Orchestra's own gRPC API only
-warns about a lenient violation in a built-in kind. The Kubernetes REST API rejects it like any other.
+A violation is *lenient* if the earlier release Orchestra 0.4.0 accepted such objects. So that old clients
+still work, Orchestra's own gRPC API only warns about a lenient violation in a built-in kind. The Kubernetes
+REST API rejects it like any other.
 """
 
 from orchestra.base.errors import LenientViolation, Violation
@@ -59,7 +60,7 @@ def _kubernetes_version(violation: Violation) -> Violation:
 
 
 def with_path_prefix(prefix: str, violation: Violation) -> Violation:
-    """Returns the violation with `prefix` before both of its paths. The result is never lenient."""
+    """Puts `prefix` before Orchestra's path and Kubernetes' path. The result is never lenient."""
     if isinstance(violation, CombinatorViolation):
         return violation._replace(path=prefix + violation.path)
     path, message, reason = _kubernetes_version(violation)

@@ -79,7 +79,7 @@ _STATUS_PATHS: Final[_FieldPaths] = {
 # The fields of the scaling rules for one direction of `spec.behavior`.
 _SCALING_RULE_FIELDS: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
 # The annotation keys for the metrics other than CPU, the current metrics, the conditions and the behavior.
-# This module never reads or writes the remaining ROUND_TRIP_ANNOTATIONS, and `to_stored` only removes them.
+# The list's other two keys, for the scale-down and scale-up tolerance, are only removed by `to_stored`.
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP_ANNOTATIONS[:4]
 _COMMON_STATUS_FIELDS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
@@ -104,7 +104,7 @@ class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscale
             _METRICS: [_flat(to_json(each), _SPEC_PATHS) for each in spec.metrics if not _is_cpu(each)],
             _CURRENT: [_flat(to_json(each), _STATUS_PATHS) for each in status.currentMetrics],
             _CONDITIONS: [to_json(each) for each in status.conditions],
-            _BEHAVIOR: _behavior(spec.behavior) if spec.HasField("behavior") else None,
+            _BEHAVIOR: _behavior_annotation(spec.behavior) if spec.HasField("behavior") else None,
         }
         for key, value in annotation_values.items():
             if value:
@@ -212,8 +212,8 @@ def _spec_of(flat_metrics: list[_Json]) -> _Json:
                 # This "0" stands for an unset value (see `_FieldPaths`), and would fail validation in v2.
                 del target["value"]
             is_value_target = "value" in target and (source == "external" or "averageValue" not in target)
-            by_value = "Value" if is_value_target else "AverageValue"
-            target["type"] = "Utilization" if "averageUtilization" in target else by_value
+            absolute_type = "Value" if is_value_target else "AverageValue"
+            target["type"] = "Utilization" if "averageUtilization" in target else absolute_type
     return {"metrics": metrics}
 
 
@@ -225,13 +225,13 @@ def _conditions_of(conditions: list[_Json]) -> _Json:
     return {"conditions": conditions}
 
 
-def _behavior(behavior: v2.HorizontalPodAutoscalerBehavior) -> Any:
+def _behavior_annotation(behavior: v2.HorizontalPodAutoscalerBehavior) -> Any:
     """Returns the JSON of the behavior annotation.
 
     Kubernetes writes it from a Go type without JSON tags, so keys are capitalized and unset fields are null.
     """
     behavior_json = to_json(behavior)
-    return _with_keys(
+    return _recase_keys(
         {
             direction: {name: behavior_json[direction].get(name) for name in _SCALING_RULE_FIELDS}
             if direction in behavior_json
@@ -243,14 +243,14 @@ def _behavior(behavior: v2.HorizontalPodAutoscalerBehavior) -> Any:
 
 
 def _uncapitalized(value: Any) -> Any:
-    return _with_keys(value, str.lower)
+    return _recase_keys(value, str.lower)
 
 
-def _with_keys(value: Any, initial: Callable[[str], str]) -> Any:
-    """Returns a JSON value in which `initial` has been applied to the first letter of every key."""
+def _recase_keys(value: Any, to_case: Callable[[str], str]) -> Any:
+    """Returns a JSON value in which `to_case` has been applied to the first letter of every key."""
     if isinstance(value, dict):
-        return {initial(key[:1]) + key[1:]: _with_keys(item, initial) for key, item in value.items()}
-    return [_with_keys(item, initial) for item in value] if isinstance(value, list) else value
+        return {to_case(key[:1]) + key[1:]: _recase_keys(item, to_case) for key, item in value.items()}
+    return [_recase_keys(item, to_case) for item in value] if isinstance(value, list) else value
 
 
 def _decode_annotation(

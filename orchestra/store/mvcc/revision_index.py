@@ -43,7 +43,7 @@ class _KeyLog:
     def count(self, after: int, key: bytes, range_end: bytes) -> int:
         """Counts the keys of a range that were added after a revision."""
         start = bisect_right(self._revisions, after)
-        # The first block that lies wholly after `start`: a division that rounds up.
+        # The first block that begins at or after index `start`. The division rounds up.
         first_block = -(-start // _BLOCK_KEYS)
         # The keys before that block, and those after the last full block, are checked one by one.
         tail_start = max(first_block, len(self._blocks)) * _BLOCK_KEYS

@@ -44,6 +44,7 @@ class FlowChecker:
     def __init__(self, layout: NetworkLayout, model: PolicyTableModel) -> None:
         self._layout = layout
         self._model = model
+        # Maps every address that a pod on this node can have to its number.
         self._pod_numbers = {
             str(family.node_cidr[number]): number
             for family in layout.families
@@ -51,7 +52,7 @@ class FlowChecker:
         }
         # The gateway is the node's own address in its pod CIDR, which pods use as their DNS server.
         self._dns_address = str(layout.families[0].gateway)
-        self._allows = lru_cache(4096)(self._decide)
+        self._allows = lru_cache(4096)(self._allows_uncached)
 
     def forbids(self, flow: ConntrackEntry) -> bool:
         """Returns whether a policy forbids a flow. `flow.client` is the source of its first packet."""
@@ -62,10 +63,10 @@ class FlowChecker:
         port = DNS_PORT if is_dns else flow.reply_source.port
         return not self._allows(flow.client.host, flow.reply_source.host, flow.protocol, port)
 
-    def _decide(self, client: str, server: str, protocol: int, port: int) -> bool:
+    def _allows_uncached(self, client: str, server: str, protocol: int, port: int) -> bool:
         if client == server:
             return True
-        # An address that is no pod of this node gets the number 0, which is never isolated.
+        # An address that is no pod of this node gets the number 0, for which the model allows everything.
         if not self._model.allows(self._pod_numbers.get(client, 0), EGRESS, server, protocol, port):
             return False
         if self._model.allows(self._pod_numbers.get(server, 0), INGRESS, client, protocol, port):
@@ -96,7 +97,8 @@ def find_forbidden(layout: NetworkLayout, model: PolicyTableModel) -> list[Connt
     forbidden = []
     with Netlink(NETFILTER) as kernel:
         for family in layout.families:
-            for body in conntrack.dump_entries(kernel, family_of(family.gateway)):
+            socket_family = family_of(family.gateway)
+            for body in conntrack.dump_entries(kernel, socket_family):
                 # After a header of four bytes, an entry has the tuples of its two directions. They have the
                 # same length, which is in the first two bytes of each. Search after them, because their
                 # addresses could contain any bytes.
@@ -118,7 +120,8 @@ def end_forbidden(
 ) -> None:
     """Ends the flows that are forbidden. The model must match the table, and not change meanwhile.
 
-    `sets` is a netlink connection to netfilter, which can change the sets of the table named `table`.
+    `sets` is a netlink connection to netfilter. It is used to change the sets of the nftables table `table`,
+    and to delete the conntrack entries.
     """
     forbidden = list(filter(FlowChecker(layout, model).forbids, flows))
     # Without its conntrack entry, a UDP or SCTP reply would open the connection again in the opposite

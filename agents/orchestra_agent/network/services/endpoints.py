@@ -1,8 +1,8 @@
 """Chooses the endpoints to which a node sends a Service's new connections, as kube-proxy does.
 
 The node's nftables rules, its Ingress proxy and its userspace proxy all get their endpoints from
-`endpoints_of`. The userspace proxy runs inside the node daemon, and forwards connections where nftables
-cannot. `routes_of` computes its configuration.
+`endpoints_of`. The userspace proxy is a TCP and UDP proxy inside the node daemon. It forwards what nftables
+cannot, such as an IPv4 node port to IPv6 endpoints. `routes_of` computes its configuration.
 
 Orchestra can scale an idle workload to zero. `service_may_sleep` reads an annotation that marks the
 EndpointSlices of such a workload's Service. While that Service has no ready endpoint it is "asleep": the
@@ -97,8 +97,8 @@ def routes_of(
         ports = node_ports(service)
     routes = []
     for proxy_port, port in ports:
-        # Without a pod network, clients cannot use cluster IPs. The proxy then gives each Service an address
-        # in 127.0.0.0/8 as a substitute, and `host` is that address. For a node port, `host` is empty.
+        # On some nodes, programs in the node's network cannot reach cluster IPs. There, the proxy listens for
+        # each Service on a loopback address instead, which is `host`. For a node port, `host` is empty.
         replaces_cluster_ip = bool(proxy_port.host)
         policy = spec.internalTrafficPolicy if replaces_cluster_ip else spec.externalTrafficPolicy
         is_local = policy == "Local"
@@ -153,7 +153,7 @@ def endpoints_of(
     if not chosen and offline:
         chosen = [each for each in candidates if not each[0].conditions.terminating]
     if not chosen:
-        # These are terminating, but still serving.
+        # Fall back to the endpoints that are terminating, but still serving.
         chosen = [each for each in candidates if is_last_resort(each[0])]
     elif not local_only:
         chosen = _apply_topology_hints(chosen, node, zone)

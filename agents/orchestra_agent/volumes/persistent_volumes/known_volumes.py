@@ -7,12 +7,12 @@ why the data is gone.
 
 Each object is saved as a file in FOLDER, in the node agent's data directory. The catalog is the agent's
 in-memory cache of volumes. `catalog.volumes` has the master's objects, and `catalog.last_known` the saved
-ones. `catalog.erased` names the volumes whose data this node has erased, but that a restored store lists
-again. The node reports an error for those instead of setting them up.
+ones. A restored store may still list a volume whose data this node erased after the backup. `catalog.erased`
+names those volumes, and the node reports an error for them instead of setting them up.
 
-A restore also sets resourceVersions back, so objects are compared by `version_of` instead. It returns the
-volume's size and the change counters that Orchestra keeps in an annotation, none of which ever decreases.
-`catalog.is_outdated` is true if the master's object has a lower version than the saved one.
+A restore also sets resourceVersions back, so objects are compared by `version_of` instead. It returns how
+often the volume was changed (for example moved), as counted in an annotation, and its size. Neither ever
+decreases. `catalog.is_outdated` is true if the master's object has a lower version than the saved one.
 
 A volume with the reclaim policy Delete is "marked for erasure" by an annotation, after a user has deleted it
 or its claim. A volume's "home" is its folder on the node, which has the data in a subfolder.
@@ -115,7 +115,7 @@ class KnownVolumes:
     def _on_volume_received(self, name: str, volume: storage.PersistentVolume) -> None:
         """Saves an object that the master has sent, or reports the saved object if that is newer."""
         catalog = self._catalog
-        known = self._catalog.last_known.get(name)
+        known = catalog.last_known.get(name)
         catalog.erased.discard(name)
         if known and volumes.is_marked_for_erasure(known):
             if known.metadata.uid == volume.metadata.uid and not self._has_data(known):
@@ -140,7 +140,7 @@ class KnownVolumes:
                 self._forget_oldest()
 
     def _report_known_version(self, name: str) -> None:
-        """Sends the saved object to the master."""
+        """Sends the saved object to the master, in the report's field `held`."""
         known = self._catalog.last_known[name]
         self._report(
             wire.VolumeReport(name=name, uid=known.metadata.uid, held=known, has_data=self._has_data(known))

@@ -54,30 +54,30 @@ class LeaderService:
         self._answers: OrderedDict[tuple[int, int], pb.Answer] = OrderedDict()
         self._closed = False
 
-    def handle_request(self, ask: LeaderRequest) -> None:
+    def handle_request(self, request: LeaderRequest) -> None:
         """Starts to execute a request from another member. The answer is sent when it is done."""
-        key = ask.frm, ask.question.id
+        key = request.frm, request.question.id
         answer = self._answers.get(key)
         if answer is not None:
-            self._send((LeaderResponse(self._own_id, ask.frm, answer),))
+            self._send((LeaderResponse(self._own_id, request.frm, answer),))
         elif key not in self._in_progress and not self._closed and len(self._in_progress) < ANSWERS_MAX:
-            task = asyncio.get_running_loop().create_task(self._answer_remote(ask))
+            task = asyncio.get_running_loop().create_task(self._answer_remote(request))
             self._in_progress[key] = task
             task.add_done_callback(lambda _: self._in_progress.pop(key, None))
 
-    async def _answer_remote(self, ask: LeaderRequest) -> None:
+    async def _answer_remote(self, request: LeaderRequest) -> None:
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                answer = await self.answer(ask.question)
+                answer = await self.answer(request.question)
         except TimeoutError:
             # The client has timed out as well.
             return
         # These two refusals are temporary, so a resent request is executed again.
         if answer.refusal not in (NotLeader.__name__, StoreUnavailable.__name__):
-            self._answers[ask.frm, ask.question.id] = answer
+            self._answers[request.frm, request.question.id] = answer
             if len(self._answers) > ANSWERS_MAX:
                 self._answers.popitem(last=False)
-        self._send((LeaderResponse(self._own_id, ask.frm, answer),))
+        self._send((LeaderResponse(self._own_id, request.frm, answer),))
 
     async def answer(self, request: pb.Ask) -> pb.Answer:
         """Executes a request. An error is returned in the answer, with its class name as the `refusal`."""
@@ -98,7 +98,7 @@ class LeaderService:
     async def _execute(self, request: pb.Ask) -> pb.Answer:
         """Executes a request. Raises: NotLeader, LeaseNotFound, MembershipRefused, StoreUnavailable."""
         housekeeping = self._require_housekeeping()
-        # `keep_alive` and `remaining` hold a lease id, and the `number` in their answers is in seconds.
+        # The fields `keep_alive` and `remaining` are lease ids. Their answer is a time to live in seconds.
         match request.WhichOneof("question"):
             case "keep_alive":
                 return pb.Answer(number=await self.keep_alive(request.keep_alive))
@@ -132,9 +132,9 @@ class LeaderService:
         """
         housekeeping = self._require_housekeeping()
         # A deposed leader must not renew a lease that its successor lets expire, so a renewal normally waits
-        # for a read barrier. It skips that if an earlier renewal, which started less than 50 ms ago, has
-        # passed a barrier: `confirmation.covers` checks this. The shortcut is safe because a successor
-        # restarts each lease's timer with the time to live plus 50 ms.
+        # for a read barrier. `confirmation.asked_at` is the start time of the last renewal that passed one.
+        # For 50 ms from then, `covers` is true and the barrier can be skipped. That is safe because a
+        # successor restarts each lease's timer with the time to live plus 50 ms.
         confirmation = housekeeping.confirmation
         started_at = confirmation.now()
         # All committed entries also have to be applied, because one of them might revoke the lease.
@@ -150,7 +150,6 @@ class LeaderService:
         await self._read_barrier()
         if self._housekeeping() is not housekeeping:
             raise NotLeader(self._core.leader)
-        # This renewal has passed a barrier, so `covers` is true until 50 ms after its start.
         confirmation.asked_at = started_at
         return seconds
 

@@ -8,7 +8,7 @@ and three layers, the upper one first:
 
     container   writable; on the disk, or in memory if overlayfs rejects the disk's file system
     pod         files such as /etc/hosts (see `pod_rootfs`)
-    node        an empty /tmp and /run, a /dev with the standard devices, an empty data directory
+    node        a /dev with the standard devices, and empty directories for /tmp, /run and the agent's data
 
 The node's layer thus hides the host's files at these paths, without a mount in each container. An agent that
 is not root cannot create that layer; each container then mounts something empty over these paths. Without
@@ -42,9 +42,9 @@ PRIVATE_DIRECTORIES = (("/tmp", 0o1777), ("/run", 0o755))
 KERNEL_DIRECTORIES = ("/proc", "/sys", "/dev")
 # Files that the agent generates for a pod, and that are mounted over those of a container's image.
 ETC_FILES = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
-# The name of the lowest layer of each image, a directory in the agent's data directory.
+# The name of the directory of `NodeRootfs.mount_points_layer`.
 MOUNT_POINTS = "mount-points"
-_PROCESSORS = "/sys/devices/system/cpu"
+_SYSFS_CPUS = "/sys/devices/system/cpu"
 # Files in /proc and /sys that reveal information about the whole machine, or that change it.
 # Source: the default configuration of OCI runtimes.
 _MASKED = (
@@ -111,10 +111,11 @@ class NodeRootfs(Serializable):
         # separate because without root the kernel refuses `/` as a lower layer, but accepts an image.
         self.image_options = ""
         self.image_upper_in_memory = False
-        # The path of an almost empty layer, with only /proc, /sys and /dev. It takes the place of an image
-        # for a container that runs a program of the host, but may see only selected paths of the host.
+        # The path of an almost empty layer, with only /proc, /sys and /dev. It is a placeholder for an image,
+        # used by containers that run a program of the host but may see only selected paths of the host.
         self.image_layer = ""
-        # The lowest layer of each image, which supplies the mount points that the image may lack.
+        # The path of a layer that goes below every image. It has empty /proc, /etc/hosts and so on, so that
+        # these can be mounted even if the image lacks them.
         self.mount_points_layer = ""
         # Paths in /sys that are masked, in addition to `masked`, in containers that run an image.
         self.masked_in_images: list[str] = []
@@ -182,9 +183,9 @@ class NodeRootfs(Serializable):
             # The disk is full, so the tmpfs is used. Raising the error would make an upgraded spawner fail,
             # and so end its running containers.
             self.mount_points_layer = _make_mount_points(f"{self.directory}/{MOUNT_POINTS}")
-        names = os.listdir(_PROCESSORS) if os.path.isdir(_PROCESSORS) else ()
-        throttles = (f"{_PROCESSORS}/{name}/thermal_throttle" for name in names)
-        self.masked_in_images = list(filter(os.path.isdir, throttles))
+        names = os.listdir(_SYSFS_CPUS) if os.path.isdir(_SYSFS_CPUS) else ()
+        throttle_paths = (f"{_SYSFS_CPUS}/{name}/thermal_throttle" for name in names)
+        self.masked_in_images = list(filter(os.path.isdir, throttle_paths))
         if self.image_layer:
             return
         layer = f"{self.directory}/image"
@@ -224,7 +225,7 @@ class NodeRootfs(Serializable):
             *(path for path, _ in PRIVATE_DIRECTORIES),
             *KERNEL_DIRECTORIES,
             *self.hidden,
-            # The spawner has bind-mounted its Python interpreter read-only. That is no mount of the host.
+            # The Python interpreter's file, which the spawner itself has bind-mounted read-only.
             own_program.path(),
         )
         hidden = tuple(f"{path}/" for path in excluded)

@@ -51,18 +51,19 @@ _JOB: Final = "relocation"
 
 def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the next step towards a failover, if one is due."""
-    lost_ns = observed.lost_since_ns(observed.node)
-    if lost_ns is None or not _needs_failover(observed):
+    lost_since_ns = observed.lost_since_ns(observed.node)
+    if lost_since_ns is None or not _needs_failover(observed):
         return Wait()
     node, _ = _target(observed)
     if not node:
         return Wait()
     members = _members_on_same_node(observed)
-    # A lost node may only be cut off, and still run the pods. So wait until it counts as dead. By then, its
-    # agent has itself stopped the pods that opt in with the annotation `orchestra.dev/at-most-one: "true"`.
-    dead_ns = max(each.dead_at_ns(lost_ns) for each in members)
-    if observed.now_ns < dead_ns:
-        return Wait(dead_ns)
+    # A lost node may only be cut off, and still run the pods. So wait until `dead_at_ns`. By then, the node
+    # has been lost for the `failoverSeconds` of the volume's StorageClass, and its agent has had time to stop
+    # the pods that have the annotation `orchestra.dev/at-most-one: "true"`.
+    failover_at_ns = max(each.dead_at_ns(lost_since_ns) for each in members)
+    if observed.now_ns < failover_at_ns:
+        return Wait(failover_at_ns)
     copies = observed.copies()
     assert copies.replica is not None
     if copies.replica.node != node:
@@ -184,6 +185,7 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
     nodes = sorted(
         observed.nodes(), key=lambda node: (-replica_nodes.count(node.metadata.name), node.metadata.name)
     )
+    # `why_unfit` returns why the pods cannot run on a node, such as "is cordoned", or "" if they can.
     if fit := next((node for node in nodes if not observed.why_unfit(node)), None):
         return fit.metadata.name, ""
     if not nodes:
