@@ -44,11 +44,11 @@ from orchestra.base.units import NS_PER_MS
 
 DOMAIN: Final = "orchestra"
 DETAILS_KEY: Final = "grpc-status-details-bin"
-# An error with `not_done` promises that the request has not taken effect and never will. The flag is sent as
-# the entry "done": "no" in ErrorInfo.metadata.
+# An error whose `not_done` is true promises that the request has not taken effect and never will. This is
+# sent as the entry "done": "no" in ErrorInfo.metadata.
 _DONE: Final = "done"
 _NO: Final = "no"
-# A longer message is truncated, and ends with _TRUNCATION_MARK. The details still list the violations.
+# A longer error message is truncated, and ends with _TRUNCATION_MARK.
 _MESSAGE_CHARS_MAX: Final = 2048
 _TRUNCATION_MARK: Final = " …"
 # The most warnings that are sent with an error. The gRPC trailers have a size limit, and must hold both the
@@ -73,8 +73,7 @@ CODES: Final[Mapping[type[ApiError], Code]] = {
 }
 
 _BY_REASON: Final = {cls.reason: cls for cls in API_ERRORS}
-# The error class for a status without our details, which comes from gRPC itself or from another kind of
-# server.
+# The error class for a status without Orchestra's details, such as one that gRPC itself has produced.
 _BY_CODE: Final[Mapping[Code, type[ApiError]]] = {
     code: cls for cls, code in CODES.items() if cls is not Invalid
 }
@@ -229,19 +228,19 @@ def _details_of(error: CallError) -> Status | None:
 def _without_details(error: CallError, target: str) -> ApiError:
     """Returns the ApiError for a failure of the connection, or for a status that is not from Orchestra."""
     code = error.code
-    details = error.details
+    text = error.details
     where = f" at {target}" if target else ""
     # `error.sent` is true if the request may have reached the server. `error.cause` is a short text for users
     # that says why the call failed.
     if code is Code.UNAVAILABLE and not error.sent:
-        # This is the error's text plus a hint on how to fix it, or "" if the failure is not about TLS.
-        tls_explanation = causes.advice(details)
+        # This is `text` plus a hint on how to fix the failure, or "" if the failure is not about TLS.
+        tls_explanation = causes.advice(text)
         if tls_explanation:
             return Unavailable(f"cannot connect to the master{where}: {tls_explanation}")
         if "," in target:
             return Unavailable(f"cannot reach any master{where}: do they run?")
-        if details.startswith(causes.UNKNOWN_HOST):
-            return Unavailable(f"cannot reach the master{where}: {details}")
+        if text.startswith(causes.UNKNOWN_HOST):
+            return Unavailable(f"cannot reach the master{where}: {text}")
         return Unavailable(f"cannot reach the master{where}: is it running?")
     if code is Code.UNAVAILABLE:
         return Unavailable(f"the connection to the master{where} was lost: {error.cause}")
@@ -251,13 +250,11 @@ def _without_details(error: CallError, target: str) -> ApiError:
         return DeadlineExceeded(
             f"no answer from the master{where} in time: the request may or may not have taken effect"
         )
-    if code is Code.RESOURCE_EXHAUSTED and "larger than max" in details:
+    if code is Code.RESOURCE_EXHAUSTED and "larger than max" in text:
         limit = RESPONSE_BYTES_MAX // (1024 * 1024)
         return BadRequest(
-            f"the message is larger than the limit (requests 4 MiB, responses {limit} MiB): {details}"
+            f"the message is larger than the limit (requests 4 MiB, responses {limit} MiB): {text}"
         )
     if code is Code.UNIMPLEMENTED:
-        return NotSupported(
-            f"the server{where} does not know this call: is it an Orchestra master? ({details})"
-        )
+        return NotSupported(f"the server{where} does not know this call: is it an Orchestra master? ({text})")
     return _BY_CODE.get(code, InternalError)(f"the call to the master{where} failed: {error.cause}")

@@ -44,9 +44,10 @@ class Certificate:
     # None for a key type that Go cannot verify signatures with.
     public_key: PublicKey | None
     extensions: Extensions
-    # The issuer's signature, and the bytes that it covers.
+    # The algorithm of the issuer's signature.
     algorithm: Algorithm
     signature: bytes
+    # The bytes that the signature covers: the DER encoding of the TBSCertificate.
     signed: bytes
 
 

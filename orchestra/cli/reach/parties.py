@@ -12,7 +12,8 @@ proxy and a DNS server built into each node. This module uses these terms:
   node port or a hostPort has been translated.
 
 `PolicyEvaluator` is used here only for `endpoint_at`, which finds the end that has an IP address.
-`cluster.note` adds a remark to the command's output. A kind's `message` is its protobuf class.
+`cluster` reads objects from the API, and `cluster.note` adds a remark to the command's output. A kind's
+`message` is its protobuf class.
 """
 
 from collections.abc import Iterator
@@ -93,7 +94,7 @@ class ConnectionTarget:
     end: TrafficEndpoint
     protocol: str
     port: int
-    # The IP version, or 0 for every version that both peers have.
+    # The IP version, or 0 for every version of which both this end and the source have an address.
     version: int = 0
     # The Service through which the connection arrives, if any.
     service: core.Service | None = field(default=None, compare=False)
@@ -178,7 +179,10 @@ async def _pods_of(cluster: ReachabilityReader, obj: ApiObject, argument: str) -
 
 
 def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> TrafficEndpoint:
-    """Returns the end for a pod. A pod in its node's network counts as that node."""
+    """Returns the end for a pod. A pod in its node's network namespace counts as that node.
+
+    That is a hostNetwork pod, or a pod that has its node's IP because the node cannot give pods their own.
+    """
     status = pod.status
     node = cluster.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
@@ -272,7 +276,8 @@ async def _service_targets(
     """Returns a target for each endpoint that gets the connections to a Service's port."""
     meta = service.metadata
     client = cluster.session.client
-    # The nodes' own DNS servers answer for the Service kube-dns, unless a user has pointed it at others.
+    # The nodes' built-in DNS servers answer for the Service kube-dns, unless a user has given it a selector
+    # or changed its built-in labels.
     if (meta.namespace, meta.name) == DNS_SERVICE and is_served_by_nodes(service):
         return [ConnectionTarget(DNS_ENDPOINT, port.protocol, port.port, version)]
     # SERVICE_NAME is the label by which an EndpointSlice names its Service.

@@ -16,7 +16,13 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 _ROLES = (kinds.ROLE, kinds.CLUSTER_ROLE)
-_LOOKED_UP = (kinds.NAMESPACE, kinds.SERVICE_ACCOUNT, kinds.PRIORITY_CLASS, kinds.RUNTIME_CLASS, *_ROLES)
+_KINDS_READ_BY_ADMISSION = (
+    kinds.NAMESPACE,
+    kinds.SERVICE_ACCOUNT,
+    kinds.PRIORITY_CLASS,
+    kinds.RUNTIME_CLASS,
+    *_ROLES,
+)
 # Larger objects are not sent, because the server fails the whole request if a planned object exceeds 16 KiB.
 _SENT_BYTES_MAX = 16_000
 
@@ -31,7 +37,7 @@ class PlannedObjects:
     def add(self, result: ApiObject) -> None:
         """Remembers the result of a dry run, unless the object exists already (has a resourceVersion)."""
         kind = kind_of(result)
-        if kind in _LOOKED_UP and not result.metadata.resourceVersion:
+        if kind in _KINDS_READ_BY_ADMISSION and not result.metadata.resourceVersion:
             # The server limits the size of planned objects, and these two fields can be long.
             trimmed = copy_of(result)
             trimmed.metadata.ClearField("annotations")

@@ -52,8 +52,8 @@ class AgentSession:
         # The id of the agent's data directory, joined with the machine's boot ID. A restarted agent has the
         # same value, which tells it apart from another agent that uses the same node name.
         self.data_directory_id = data_directory_id(register)
-        # Whether the node's spawner promises an RPC to the leader if the agent crashes, to report that the
-        # pods still run. If so, the leader waits briefly for that RPC before it considers the node lost.
+        # Whether the spawner will call the leader after a crash of the agent, to confirm that the pods still
+        # run. If so, the leader waits briefly for that call before it considers the node lost.
         self.attended = register.attended
         # The next five flags say which features the agent supports; older releases lack some of them.
         # Commands to list, pull and remove images.
@@ -81,9 +81,9 @@ class AgentSession:
         self._node_status: NodeStatusWriter | None = None
         self._volume_reports: VolumeReportWriter | None = None
         # The name of the running task that writes pod reports, or "" if none runs.
-        self._status_task_name = ""
+        self._pod_task_name = ""
         # How many such tasks were started. It makes their names unique.
-        self._status_task_count = 0
+        self._pod_task_count = 0
         # The context of the agent's call, which identifies the agent as the caller.
         self._context = contextvars.copy_context()
         # The name of the master that relays this session, or "" if the agent is connected directly.
@@ -101,20 +101,21 @@ class AgentSession:
         # The masters' addresses, and the heartbeat and ping intervals, that the agent was last sent.
         self.masters: tuple[str, ...] = ()
         self.pace = SMALL_CLUSTER_PACE
-        # The id and the digest of the last Receipt message to the agent. A Receipt tells the agent that it is
-        # up to date: its pod reports are stored, and it has been sent the latest version of each of its pods.
-        # After a change of leader, this avoids resending pods that have not changed.
+        # The last Receipt message to the agent: its id, and a hash of the resourceVersions of the node's
+        # pods. It confirms that the agent's pod reports are stored, and that it has been sent these versions.
+        # A new leader that computes the same hash need not send the pods again.
         self.receipt = 0, b""
         # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""
-        # From the agent's Goodbye: within how many seconds the restarted agent will connect (None if no
-        # restart was announced), and whether the spawner will confirm meanwhile that the pods keep running.
+        # From the agent's Goodbye: within how many seconds the restarted agent will connect. It is None if no
+        # restart was announced.
         self.restarting_seconds: int | None = None
+        # Like `attended`, but for an announced restart instead of a crash. It also comes from the Goodbye.
         self.spawner_calls = False
         # Other agent processes that tried to register under this node's name, and were refused. It maps each
         # one's `instance` to the monotonic time of its first attempt, in nanoseconds.
         self.competing_instances: dict[str, int] = {}
-        # The leader can ask the agent to try connecting to every master. The agent's answer sets this event.
+        # The leader can ask the agent which masters it can connect to. The agent's answer sets this event.
         self.has_tried_masters: asyncio.Event | None = None
         self._is_over = False
         self._ended: asyncio.Event | None = None
@@ -132,7 +133,7 @@ class AgentSession:
 
     async def __aenter__(self) -> None:
         # The writer calls `on_work` whenever reports are queued.
-        self.pod_reports.on_work = self._start_status_writer
+        self.pod_reports.on_work = self._start_pod_writer
 
     async def __aexit__(self, *_: object) -> None:
         self.pod_reports.on_work = None
@@ -144,18 +145,18 @@ class AgentSession:
             for task in self.tasks.status():
                 self.tasks.forget(task.name)
 
-    def _start_status_writer(self) -> None:
-        if not self._status_task_name:
-            self._status_task_count += 1
-            self._status_task_name = f"statuses-{self._status_task_count}"
+    def _start_pod_writer(self) -> None:
+        if not self._pod_task_name:
+            self._pod_task_count += 1
+            self._pod_task_name = f"statuses-{self._pod_task_count}"
             # This may be called from an informer's handler, but the writes must be made as the agent.
-            self._context.run(self.tasks.start, self._status_task_name, self.pod_reports.run)
+            self._context.run(self.tasks.start, self._pod_task_name, self.pod_reports.run)
 
     def stop_idle_writer(self) -> None:
         """Stops the task that writes pod reports if it is idle. The next report starts it again."""
-        if self._status_task_name and self.pod_reports.is_idle:
-            self.tasks.cancel(self._status_task_name)
-            self._status_task_name = ""
+        if self._pod_task_name and self.pod_reports.is_idle:
+            self.tasks.cancel(self._pod_task_name)
+            self._pod_task_name = ""
 
     def queue_node_report(self, report: agent.NodeReport) -> None:
         """Queues a report for writing. The first report starts the writer."""

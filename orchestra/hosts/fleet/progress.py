@@ -17,7 +17,7 @@ class FleetProgress:
     def __init__(self, out: TextIO) -> None:
         self._out = out
         # The current step of each host, by the host's name. It is "" before the first step.
-        self._lines: dict[str, str] = {}
+        self._steps: dict[str, str] = {}
         # How many live lines are on the screen, which the next write has to erase.
         self._drawn_lines = 0
         self._is_paused = False
@@ -27,19 +27,19 @@ class FleetProgress:
 
     def begin(self, hosts: list[str]) -> None:
         """Sets the hosts. Lines are live only if all fit the screen, as scrolled ones cannot be redrawn."""
-        self._lines = dict.fromkeys(hosts, "")
+        self._steps = dict.fromkeys(hosts, "")
         self._width = max(map(len, hosts), default=0)
         self._is_live = self._out.isatty() and len(hosts) < shutil.get_terminal_size().lines
 
     def show_step(self, host: str, text: str) -> None:
         """Shows the step that a host is at, in place of its previous step."""
-        if self._lines[host] != text:
-            self._lines[host] = text
+        if self._steps[host] != text:
+            self._steps[host] = text
             self._write("" if self._is_live else self._line(host, text) + "\n")
 
     def show_failed(self, host: str) -> None:
         """Shows "failed" in a host's live line, if it has one."""
-        if self._is_live and self._lines[host]:
+        if self._is_live and self._steps[host]:
             self.show_step(host, "failed")
 
     def show_note(self, host: str, text: str) -> None:
@@ -70,7 +70,7 @@ class FleetProgress:
         live = []
         if self._is_live and not self._is_paused:
             columns = shutil.get_terminal_size().columns - 1
-            live = [self._line(host, text)[:columns] + "\n" for host, text in self._lines.items() if text]
+            live = [self._line(host, text)[:columns] + "\n" for host, text in self._steps.items() if text]
         # The escape sequences move the cursor up, and clear the screen from there.
         erase = f"\x1b[{self._drawn_lines}F\x1b[J" if self._drawn_lines else ""
         self._drawn_lines = len(live)

@@ -49,8 +49,8 @@ from orchestra.images.oci.manifests import (
 )
 from orchestra.images.workspace import BuildWorkspace
 
-_ENTRIES_MAX: Final = 20_000
-_HEADER_BYTES_MAX: Final = 1 << 13
+_TAR_ENTRIES_MAX: Final = 20_000
+_TAR_HEADER_BYTES_MAX: Final = 1 << 13
 # The annotations with which an OCI layout names its images.
 _NAME: Final = "io.containerd.image.name"
 _REF: Final = "org.opencontainers.image.ref.name"
@@ -106,7 +106,7 @@ class _Header(tarfile.TarInfo):
 
         This method is tarfile's hook for subclasses.
         """
-        if self.size < 0 or (not self.isreg() and self.size > _HEADER_BYTES_MAX):
+        if self.size < 0 or (not self.isreg() and self.size > _TAR_HEADER_BYTES_MAX):
             raise FormatError("it has a header that is too large")
         return super()._proc_member(archive)  # type: ignore[misc]
 
@@ -129,8 +129,8 @@ def _unpack(path: Path, workspace: BuildWorkspace) -> dict[str, Path]:
             tarfile.open(fileobj=_unzipped(file), mode="r|*", tarinfo=_Header) as archive,
         ):
             for count, each in enumerate(archive):
-                if count == _ENTRIES_MAX:
-                    raise FormatError(f"it has more than {_ENTRIES_MAX} entries")
+                if count == _TAR_ENTRIES_MAX:
+                    raise FormatError(f"it has more than {_TAR_ENTRIES_MAX} entries")
                 name = posixpath.normpath(each.name)
                 if each.issym() or each.islnk():
                     start = posixpath.dirname(name) if each.issym() else ""
@@ -175,11 +175,11 @@ def _blob_name(blob: Descriptor) -> str:
 
 
 async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
-    async def manifest(wanted: Descriptor) -> bytes | None:
+    async def read_manifest(wanted: Descriptor) -> bytes | None:
         if _blob_name(wanted) not in files:
             return None
         data = _document(files, _blob_name(wanted))
-        # `like` selects the hash algorithm.
+        # `digest_of` uses the same hash algorithm as the digest `like`.
         if digest_of(data, like=wanted.digest) != wanted.digest:
             raise FormatError(f"a manifest does not match its digest {wanted.digest}")
         return data
@@ -192,9 +192,10 @@ async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
         # Some tools put a whole reference into this annotation, and others only a tag.
         ref = each.annotations.get(_REF, "")
         name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
-        # `load_tree` follows the descriptor to everything that it refers to. It gets the bytes of a manifest
-        # from the first function, and the file of a blob from the second.
-        if (image := await load_tree(each, manifest, lambda blob: files.get(_blob_name(blob)))) is None:
+        # `load_tree` follows the descriptor to everything that it refers to, and returns None if a part is
+        # missing.
+        image = await load_tree(each, manifest=read_manifest, blob=lambda blob: files.get(_blob_name(blob)))
+        if image is None:
             raise FormatError(f"it lacks parts of {name or each.digest!r:.300}")
         found.append(NamedImage(name, image))
     return found

@@ -35,15 +35,14 @@ async def run_job(job: BackupJob) -> BackupOutcome:
     async with open_destination(job.location, create=True) as destination:
         sizes_by_file_name = await destination.sizes()
         stored = plan.backups_among(sizes_by_file_name)
-        # `job.backup` describes the new backup in `job.file`, and `job.due` is the Unix time for which it is
-        # scheduled. An interrupted attempt may already have stored a backup for that time.
+        # `job.file` is the new backup, and `job.backup` is its metadata. `job.due` is the Unix time for which
+        # it was scheduled. If an interrupted attempt has already stored a backup for that time, use that one.
         backup = plan.stored_for(due=job.due, new=job.backup, stored=stored)
         if backup is None:
             backup = job.backup
             await destination.put(backup.name, job.file)
         await _read_back(destination, backup.name, job.file)
-    # The test restore decrypts Secrets with the master's key file, and returns the objects for which it
-    # fails.
+    # The test restore returns the objects, such as Secrets, that the master's key file does not decrypt.
     if undecryptable := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
         return BackupOutcome(
             backup, warning=f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"

@@ -18,8 +18,8 @@ Among the exported names:
   `AccessDecision`.
 - CALL_COST_MAX limits the cost of one expression (`CostLimitExceeded`). REQUEST_COST_MAX limits the total for
   validating one custom object, or for evaluating one admission policy (`OutOfBudget`).
-- QUICK_COST is a budget of about ten milliseconds. So as not to block asyncio's event loop, callers evaluate
-  with this budget first, and after `OutOfBudget` evaluate again in a thread with the full one.
+- QUICK_COST is the cost that takes about ten milliseconds to evaluate. Callers first evaluate on asyncio's
+  event loop with this budget. After `OutOfBudget`, they evaluate again in a thread with the full budget.
 - Cost estimates assume that a value without a size limit in its schema has REQUEST_BYTES_MAX bytes.
 - `escape` returns the name by which expressions refer to a property of a schema.
 - `Optional` is CEL's optional value, and NONE the empty one.

@@ -48,7 +48,7 @@ class ScalePaths:
         return min(max(replicas, 0), _REPLICAS_MAX), _value_at(content, self._selector_path, str) or ""
 
     def set_replicas(self, content: dict[str, Any], replicas: int) -> None:
-        """Sets the desired replicas in place. Raises: InternalError if a parent is not an object."""
+        """Sets the desired replicas in place. Raises: InternalError if the path crosses a non-object."""
         for depth, step in enumerate(self.spec_replicas_path[:-1], 1):
             content = content.setdefault(step, {})
             if not isinstance(content, dict):

@@ -4,7 +4,7 @@ The three inputs are `original` (the last applied configuration), `modified` (th
 `current` (the live object). In the helpers, `wanted` is a part of `modified`, and `present` the same part of
 `current`. The helpers that take `patch` and `key` diff the field named `key`, and add the result to `patch`.
 
-`plain_copy` copies a value without its nulls and patch directives, and `clone` copies it exactly.
+`copy_for_patch` copies a value without its nulls and patch directives, and `clone` copies it exactly.
 `json_equal` compares JSON values, and `identity` converts a JSON value to a key for a dict or a set.
 
 PATCH, RETAIN_KEYS, SET_ORDER and DELETE_FROM are the directives `$patch`, `$retainKeys`, `$setElementOrder/`
@@ -22,7 +22,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from orchestra.objects.codec.schema import Field, Schema, schema_of
-from orchestra.objects.patches.strategic import DELETE_FROM, PATCH, RETAIN_KEYS, SET_ORDER, plain_copy
+from orchestra.objects.patches.strategic import DELETE_FROM, PATCH, RETAIN_KEYS, SET_ORDER, copy_for_patch
 from orchestra.objects.patches.values import check_size, clone, identity, json_equal
 
 
@@ -60,7 +60,7 @@ def _diff_objects(
             if present is not None:
                 patch[key] = None
         elif present is None:
-            value = plain_copy(wanted)
+            value = copy_for_patch(wanted)
             if not _has_no_effect(field, wanted, value):
                 patch[key] = value
         elif isinstance(wanted, dict) and isinstance(present, dict):
@@ -96,7 +96,7 @@ def _diff_object_field(
     present: dict[str, Any],
 ) -> None:
     if field is not None and field.replace:
-        value = plain_copy(wanted)
+        value = copy_for_patch(wanted)
         if not json_equal(value, present):
             patch[key] = value
         return
@@ -125,7 +125,7 @@ def _diff_lists(
     elif field is not None and field.merge_set:
         _diff_sets(patch, key, original, wanted, present)
     else:
-        value = plain_copy(wanted)
+        value = copy_for_patch(wanted)
         if not json_equal(value, present):
             patch[key] = value
 
@@ -158,7 +158,7 @@ def _diff_items(
     wanted_items = _by_merge_key(merge_key, wanted)
     current_items = _by_merge_key(merge_key, present)
     if wanted_items is None or current_items is None:
-        values = plain_copy(wanted)
+        values = copy_for_patch(wanted)
         if not json_equal(values, present):
             patch[key] = [{PATCH: "replace"}, *values]
         return
@@ -166,7 +166,7 @@ def _diff_items(
     changes: list[dict[str, Any]] = []
     for item_id, item in wanted_items.items():
         if item_id not in current_items:
-            changes.append(plain_copy(item))
+            changes.append(copy_for_patch(item))
             continue
         change = _diff_objects(field.schema, before.get(item_id, {}), item, current_items[item_id])
         if change:

@@ -111,10 +111,10 @@ def _merge_field(field: Field | None, target: dict[str, Any], key: str, value: A
 def _merge_list(
     field: Field | None, current: list[Any], patch: list[Any], path: str
 ) -> tuple[list[Any], list[Any]]:
-    """Returns the merged list, and the target's list as Kubernetes sees it after the merge.
+    """Returns the merged list, and the list to pass to `_in_order` as `original` for a `$setElementOrder`.
 
-    If the patch has a `$setElementOrder` for this list, the second result decides the positions of the items
-    that the directive does not name. Otherwise it is unused.
+    The second result is `current` with the changes that Kubernetes' merge makes to it in place. It decides
+    the positions of the items that the directive does not name.
     """
     if field is None or not (field.merge_key or field.merge_set):
         return patch, current
@@ -256,17 +256,17 @@ def _in_order(items: list[Any], order: list[Any], original: list[Any], identify:
     the end. For example, with the original [A, X, B] and the order [B, A], the result is [X, B, A].
     """
     wanted = _positions(map(identify, order))
-    before = _positions(map(identify, original))
+    original_positions = _positions(map(identify, original))
     named = sorted(
         (item for item in items if identify(item) in wanted), key=lambda item: wanted[identify(item)]
     )
     others = [item for item in items if identify(item) not in wanted]
-    others.sort(key=lambda item: before.get(identify(item), len(original)))
+    others.sort(key=lambda item: original_positions.get(identify(item), len(original)))
     merged: list[Any] = []
     taken = 0
     for item in others:
-        at = before.get(identify(item), len(original))
-        while taken < len(named) and at >= before.get(identify(named[taken]), -1):
+        at = original_positions.get(identify(item), len(original))
+        while taken < len(named) and at >= original_positions.get(identify(named[taken]), -1):
             merged.append(named[taken])
             taken += 1
         merged.append(item)
@@ -301,16 +301,18 @@ def _as_new_value(value: Any) -> Any:
     return value
 
 
-def plain_copy(value: Any) -> Any:
+def copy_for_patch(value: Any) -> Any:
     """Copies a value without nulls and directives, which would act as instructions if put into a patch."""
     if isinstance(value, dict):
         if value.get(PATCH) == "delete":
             return {}
         return {
-            key: plain_copy(item) for key, item in value.items() if item is not None and not is_directive(key)
+            key: copy_for_patch(item)
+            for key, item in value.items()
+            if item is not None and not is_directive(key)
         }
     if isinstance(value, list):
-        return [plain_copy(item) for item in value if not _has_patch_directive(item)]
+        return [copy_for_patch(item) for item in value if not _has_patch_directive(item)]
     return value
 
 

@@ -156,7 +156,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
         new.spec.CopyFrom(old.spec)
 
     def prepare_status_update(self, new: Request, old: Request) -> None:
-        """Keeps the content of Approved and Denied, which only the subresource `approval` writes."""
+        """Reverts edits of the Approved and Denied conditions, which belong to the `approval` subresource."""
         decided = {each.type: each for each in decisions_of(old)}
         for each in decisions_of(new):
             if each.type in decided:
@@ -190,6 +190,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
                 parse_certificate_request(spec.request)
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
+        # `check` validates the name's syntax. `detail` is added to the error for an empty name.
         errors.check_required(
             "spec.signerName", spec.signerName, check=names.signer_name, detail=f"such as {CLIENT_SIGNER}"
         )

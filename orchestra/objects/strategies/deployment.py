@@ -73,7 +73,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
     """
 
-    # A name that is not a DNS label causes a warning, which quotes this text.
+    # Where a name that is not a DNS label causes trouble. The warning about such a name quotes this text.
     name_is_used_in = "Pod names and hostnames"
     # A write to the `status` subresource may also change these fields of `metadata`.
     metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")
@@ -164,7 +164,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             f"{spec.replicas} desired | {status.updatedReplicas} updated | {status.replicas} total | "
             f"{status.availableReplicas} available | {status.unavailableReplicas} unavailable",
         )
-        # Orchestra can scale an idle Deployment to zero, and it then "sleeps". Otherwise the text is "".
+        # Orchestra can scale an idle Deployment to zero. `sleep_text` describes that state, or returns "".
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("StrategyType", spec.strategy.type)

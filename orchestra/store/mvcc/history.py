@@ -95,16 +95,16 @@ class EventHistory:
         """Returns the revision of the event at a list index, or the newest if the index is past the end."""
         return self._revisions[position] if position < len(self._revisions) else self.newest_revision
 
-    def revision_within(self, value_bytes: int, dropped_max: int | None = None) -> int:
-        """Returns the oldest revision to compact to so that the remaining values fit into `value_bytes`.
+    def revision_within(self, bytes_max: int, dropped_max: int | None = None) -> int:
+        """Returns the oldest revision to compact to so that the remaining values fit into `bytes_max`.
 
-        `dropped_max` limits the work of one compaction. If more events than that would have to be dropped,
-        it returns the revision after that of the oldest `dropped_max` events, and the values do not fit yet.
+        `dropped_max` limits the work of one compaction: only that many of the oldest events are counted. If
+        dropping them is not enough, the result is the last one's revision + 1, and the values may not fit.
         """
         revision = self.revision_of(0)
         remaining_bytes = self.value_bytes
         for event in self._events[:dropped_max]:
-            if remaining_bytes <= value_bytes:
+            if remaining_bytes <= bytes_max:
                 break
             revision = event.kv.mod_revision + 1
             remaining_bytes -= len(event.kv.value)

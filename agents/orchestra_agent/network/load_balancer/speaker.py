@@ -6,7 +6,8 @@ by sending *advertisements* to each other, while an *announcement* is a gratuito
 link's other machines.
 
 `Blocks` is a set of addresses, stored as a dict from a prefix (an address without its last byte) to a bitmap
-of last bytes. For example, 10.0.0.5 is bit 5 of the bitmap for 10.0.0. `add` sets bits in one such bitmap.
+of last bytes. For example, 10.0.0.5 is bit 5 of the bitmap for 10.0.0. `add(blocks, prefix, bits)` ORs `bits`
+into the prefix's bitmap.
 
 `Election` is a state machine without I/O. `elapse` advances its clock, `wait_ms` is the time until its `step`
 has something to do, and `step` returns what to announce and to advertise.
@@ -62,8 +63,7 @@ class Speaker:
     """The speaker of one link. Its thread starts as soon as the object is created.
 
     `changed` is called on the event loop when `status` or `error` has changed. `alarm` is called there when
-    another node that holds addresses seems to be down. The agent then checks at once which nodes it can still
-    reach. Raises: OSError.
+    another node that holds addresses seems to be down. Raises: OSError.
     """
 
     def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:
@@ -88,8 +88,7 @@ class Speaker:
         # Only the thread uses the remaining fields.
         # The argument is this speaker's random identity in the election.
         self._election = Election(int.from_bytes(os.urandom(8)))
-        # The addresses that still have to be announced. `_announce_some` takes up to _BURST of them at a
-        # time.
+        # The addresses that still have to be announced.
         self._unannounced: Blocks = {}
         # The addresses without a holder, at each of the last updates of `status`.
         self._unheld: deque[Blocks] = deque([{}], maxlen=_UNHELD_SAMPLES)

@@ -1,4 +1,7 @@
-"""Converts between gRPC metadata and HTTP/2 header fields. The values of "-bin" keys are sent as base64."""
+"""Converts between gRPC metadata and HTTP/2 header fields. The values of "-bin" keys are sent as base64.
+
+A `Field` is a pair of bytes objects: a header's name and its value.
+"""
 
 import binascii
 import re

@@ -36,7 +36,7 @@ def merged_status(
         if not new.HasField(field) and old.HasField(field):
             setattr(new, field, getattr(old, field))
     # A node is authorized to read the ResourceClaims that its pods' statuses name. So the next two fields
-    # always keep their stored values, even empty ones. Otherwise a node could give itself access to others.
+    # always keep their stored values, even empty ones. Otherwise a node could name any claim, and read it.
     if new.resourceClaimStatuses or old.resourceClaimStatuses:
         del new.resourceClaimStatuses[:]
         new.resourceClaimStatuses.extend(old.resourceClaimStatuses)
@@ -105,15 +105,17 @@ def _merge_conditions(
     lastTransitionTime changes only together with the condition's status. A reported time that lies before the
     previous transition, or before the pod's creation, comes from a wrong clock, and is replaced by `now`.
     """
-    listed = new.conditions[:]
+    reported = new.conditions[:]
     # AGENT_CONDITIONS are the types that the agent owns. A report also repeats the conditions that other
     # components own, such as those of readiness gates, in a state that may be outdated.
-    own = {type_: each for each in listed if (type_ := each.type) in AGENT_CONDITIONS}
+    agent_owned = {type_: each for each in reported if (type_ := each.type) in AGENT_CONDITIONS}
     stored = {each.type: each for each in old}
     merged = {
-        type_: each for type_, each in stored.items() if type_ in own or type_ not in _TEMPORARY_CONDITIONS
+        type_: each
+        for type_, each in stored.items()
+        if type_ in agent_owned or type_ not in _TEMPORARY_CONDITIONS
     }
-    merged |= own
+    merged |= agent_owned
     # A kubelet puts PodScheduled last, and `kubectl describe` shows the order.
     merged["PodScheduled"] = _scheduled_condition(merged.pop("PodScheduled", None), new.observedGeneration)
     for type_, condition in merged.items():
@@ -129,6 +131,6 @@ def _merge_conditions(
             if condition is before:
                 condition = merged[type_] = copy_of(before)
             condition.lastTransitionTime.CopyFrom(now)
-    if (result := list(merged.values())) != listed:
+    if (result := list(merged.values())) != reported:
         del new.conditions[:]
         new.conditions.extend(result)

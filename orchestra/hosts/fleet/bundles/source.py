@@ -4,8 +4,8 @@ They come from the running program, from a wheel, or from a checkout. Together t
 named by Orchestra's version and a hash of the files.
 
 A `PackedFile` has a path within the release's archive, and the content. Its `local_copy` is the path of the
-same file in the running Orchestra. If both have the same content, the existing .pyc file is packed, which
-saves compiling it.
+same file in the running Orchestra. The code that writes the archive adds bytecode for the modules, and reuses
+the local copy's cached bytecode if the content is the same.
 """
 
 import asyncio
@@ -58,7 +58,7 @@ class ReleaseSource:
 async def read_source(source: str, workspace: BuildWorkspace) -> ReleaseSource:
     """Reads Orchestra's files from a wheel or a checkout, or from the running program if `source` is empty.
 
-    `workspace` provides a scratch folder for building a checkout, and prints progress lines with `report`.
+    `workspace` provides scratch paths (`new_path`) for building a checkout, and prints progress (`report`).
 
     Raises: OrchestraError, OSError.
     """

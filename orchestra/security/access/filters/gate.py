@@ -51,9 +51,9 @@ _CATCH_UP_SECONDS: Final = 3.0
 _RECHECK_SECONDS_MIN: Final = 0.1
 _RECHECK_SECONDS_MAX: Final = 60.0
 # Anyone can cause any number of authentication failures. Within each period of this length, a failure is
-# logged once for each host and message, and at most _REFUSALS_MAX failures are logged.
-_REFUSALS_SECONDS: Final = 10.0
-_REFUSALS_MAX: Final = 100
+# logged once for each host and message, and at most _LOGGED_FAILURES_MAX failures are logged.
+_FAILURE_LOG_PERIOD_SECONDS: Final = 10.0
+_LOGGED_FAILURES_MAX: Final = 100
 # A caller gets this many TooManyRequests errors a second without delay. Further ones are delayed.
 _UNDELAYED_REJECTIONS_PER_SECOND: Final = 25
 # The range of that delay. It is random, so that the caller's connections do not all retry at once.
@@ -124,8 +124,9 @@ class Gate:
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
         # Tests whether a caller is a process on this machine that needs no credentials (see `trusts_local`).
         self.is_local = self._authenticator.is_local
-        # Limits the rate at which denied calls are audited. A flood would push older records out of the log.
+        # Limits how often failed authorizations are audited. A flood would push older records out of the log.
         self.denials = CallerUsage(CallerLimits(requests_per_second=5))
+        # Counts each caller's TooManyRequests errors, for `delay_rejection`.
         self._rejections = CallerUsage(CallerLimits(requests_per_second=_UNDELAYED_REJECTIONS_PER_SECOND))
         # Wakes `run`.
         self._recheck_needed = asyncio.Event()
@@ -133,9 +134,9 @@ class Gate:
         self._recheck_all = False
         # The streams during whose initial checks the epoch changed. The next check includes them.
         self._outdated_streams: set[asyncio.Task[Any]] = set()
-        # The (host, message) of the authentication failures logged since `_refusals_since`.
-        self._refusals: set[tuple[str, str]] = set()
-        self._refusals_since = 0.0
+        # The (host, message) of the authentication failures that were logged in the current period.
+        self._logged_failures: set[tuple[str, str]] = set()
+        self._failure_period_start = 0.0
         # Any change of the cluster's keys may invalidate credentials.
         keys.subscribe(self._invalidate_all)
 
@@ -147,7 +148,7 @@ class Gate:
     def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
         """Connects the caches of credentials and roles, once the store is open."""
         self._authenticator.attach(credential_cache, authorizer)
-        # Flow control shares the authorizer's informers. `informers.of(kind)` returns one of them.
+        # Flow control shares the authorizer's informers. `informers.of(kind)` returns a kind's informer.
         self.flows.attach(authorizer.informers.of)
         # These are called when a credential is removed, when a login to Orchestra's web dashboard ends, and
         # when a user may have lost a right.
@@ -222,8 +223,8 @@ class Gate:
             # The key that signed this ServiceAccount token was retired by a rotation of the cluster's CA.
             raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
         if caller.user != before.user and not caller.user.is_superuser:
-            # An "open" cluster treats callers without credentials as superusers, until the command `orchestra
-            # cluster secure` "closes" it. That has happened since the stream began.
+            # The stream began while the cluster was "open", which makes callers without credentials
+            # superusers. Since then, `orchestra cluster secure` has turned authentication on ("closed" it).
             raise Unavailable("the cluster was closed: call again")
         # `credential` is the id of a stored credential, and is empty for any other.
         if caller.identity.credential:
@@ -282,12 +283,12 @@ class Gate:
     def log_refusal(self, method: str, source: str, error: ApiError) -> None:
         """Logs and audits a call without valid credentials, at a limited rate."""
         now = time.monotonic()
-        if now - self._refusals_since > _REFUSALS_SECONDS:
-            self._refusals = set()
-            self._refusals_since = now
+        if now - self._failure_period_start > _FAILURE_LOG_PERIOD_SECONDS:
+            self._logged_failures = set()
+            self._failure_period_start = now
         key = source.rpartition(":")[0], error.message
-        if key not in self._refusals and len(self._refusals) < _REFUSALS_MAX:
-            self._refusals.add(key)
+        if key not in self._logged_failures and len(self._logged_failures) < _LOGGED_FAILURES_MAX:
+            self._logged_failures.add(key)
             log.warning("refused a call", peer=source, method=method, why=error)
             extra_fields = {"annotations": {"reason": error.message}}
             self.audit.record(

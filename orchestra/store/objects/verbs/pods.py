@@ -40,7 +40,7 @@ class PodWriter(ApplyingWriter):
     def series(self, template: core.Pod) -> PodSeries:
         """Returns a factory that creates many pods from one template.
 
-        Do not change the template meanwhile.
+        The caller must not change the template while it uses the factory.
         """
         # `_suffix` generates the random suffix of a pod's name.
         return PodSeries(template, self._retrier, self.clock, self.new_uid, self._suffix)
@@ -80,7 +80,7 @@ class PodWriter(ApplyingWriter):
         `cause` has the reason for the pod's condition DisruptionTarget. The default is the Eviction API's.
         Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
         """
-        # `is_delete` means that webhooks are to see a DELETE of the pod, as for the scheduler's preemption.
+        # With `is_delete`, as for the scheduler's preemption, webhooks get no Eviction, but the pod's DELETE.
         if not cause.is_delete:
             # Webhooks run before the budgets are checked, because some operators use an eviction webhook as
             # the signal to move the pod themselves.
@@ -141,8 +141,8 @@ class PodWriter(ApplyingWriter):
             )
             resource = POD if is_subresource else _BINDINGS
             subresource = "binding" if is_subresource else ""
-            # With `trusts_cache`, the webhook configurations are not reread if no cached one matches. A new
-            # webhook cannot be missed: the write of the pod fails if the cache was stale, and is retried.
+            # `trusts_cache` skips rereading the webhook configurations if no cached one matches. No webhook
+            # is missed: if the stored configurations have changed, the pod's write conflicts and is retried.
             binding: core.Binding = await self.review_dispatcher.review_subresource(
                 resource,
                 subresource,
