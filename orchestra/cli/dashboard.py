@@ -1,4 +1,4 @@
-"""The local HTTP proxy through which `orchestra dashboard` connects a browser to the cluster's dashboard.
+"""The local relay through which `orchestra dashboard` connects a browser to the cluster's dashboard.
 
 The masters (control plane servers) serve the dashboard, but a browser does not trust the cluster's
 certificate authority. So the browser speaks plain HTTP to a port of 127.0.0.1, and this relay speaks TLS to a
@@ -32,7 +32,7 @@ def sign_in_link(page: str, code: str, namespace: str = "") -> str:
     """Returns the URL that signs a browser in to the dashboard at the URL `page`.
 
     `code` is a secret that a master has issued for signing in as the user who runs the command. It is in the
-    URL's fragment, which no request carries.
+    URL's fragment, which a browser leaves out of its HTTP requests.
     """
     return f"{page}#{urlencode({'code': code, **({'namespace': namespace} if namespace else {})})}"
 
@@ -47,8 +47,9 @@ def _response(status: str, text: str = "", location: str = "") -> bytes:
 class BrowserRelay(MasterRelay):
     """Relays a browser's connections to a ready master.
 
-    The base class accepts the connections, calls `_serve` for each, and probes the masters to choose a ready
-    one. Connecting to a master has the same timeout as a probe (PROBE_TIMEOUT_SECONDS).
+    The base class accepts the connections, and calls `_serve` for each. It probes the masters, and its
+    `_assign_master` returns the address of the one to use for a connection. Connecting to a master has the
+    same timeout as a probe (PROBE_TIMEOUT_SECONDS).
 
     `authorities` has the PEM certificates of the cluster's certificate authorities. If it is empty, the relay
     speaks plain HTTP to the masters too. OPEN_PATH redirects to the sign-in `link`, but only once.

@@ -4,8 +4,8 @@ Both the node agent (in `store.py`) and the child process in which it pulls imag
 
 A folder, such as an unpacked layer, is built in staging/ and then *published*: it gets a file with the
 kernel's boot id, and is renamed into place. The data is synced to disk only later, so that no pod waits for
-the disk, and the folder then gets the marker file `synced`. After a reboot, folders without that marker may
-be damaged, and are discarded.
+the disk, and the folder then gets the marker file `synced`. A folder that has no marker and is from an
+earlier boot may have been damaged by a power cut, and is discarded.
 """
 
 import contextlib
@@ -35,7 +35,8 @@ class ImageStoreLayout:
         self.layers = root / "layers"
         # A folder for each image, with its config, its list of layers and its names.
         self.records = root / "records"
-        # A folder for each image that was flattened: all its layers merged into one tree of hard links.
+        # A folder for each image whose layers were merged into one tree of hard links, for use without
+        # overlayfs or as an image volume.
         self.flat = root / "flat"
         # Compressed layers, which other nodes can download from this node instead of from a registry.
         self.blobs = root / "blobs/sha256"
@@ -141,7 +142,7 @@ class ImageStoreLayout:
                 if not path.is_dir():
                     path.unlink()
                     continue
-                # On a full disk, the rename may lack space for its directory entry. So free some space first.
+                # On a full disk, deleting this file frees space for the rename's new directory entry.
                 (path / _BOOT_ID_FILE).unlink(missing_ok=True)
                 self.trash.mkdir(exist_ok=True)
                 path.rename(self.trash / os.urandom(8).hex())

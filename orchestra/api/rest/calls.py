@@ -45,12 +45,12 @@ FieldValidation = Literal["Strict", "Warn", "Ignore"]
 
 # The same limit on a request's body as in Kubernetes.
 BODY_BYTES_MAX: Final = 3 << 20
-# A body up to this size does not count against the BodyBudget. It is also the limit for decoding on the event
-# loop, where it is compared with `estimate_work_bytes`: a size that is weighted by the cost of processing.
+# A body up to this size does not count against the BodyBudget. A body is decoded in a thread if its
+# `estimate_work_bytes` (the size of plain text that takes as long to process) is above this size.
 SMALL_BODY_BYTES: Final = 16 << 10
 # The limits of the BodyBudget: for the bodies of one user, and for those of all users.
-_CALLER_BYTES_MAX: Final = 48 << 20
-_ALL_BYTES_MAX: Final = 4 * _CALLER_BYTES_MAX
+_USER_BYTES_MAX: Final = 48 << 20
+_ALL_BYTES_MAX: Final = 4 * _USER_BYTES_MAX
 
 # Returns the response, or None if it has streamed the response itself.
 Handler = Callable[["RestCall"], Awaitable[HttpResponse | None]]
@@ -123,7 +123,7 @@ class BodyBudget:
             del self._bytes_by_user[user_name]
 
     def _check_limits(self, user_name: str) -> None:
-        if self._bytes_by_user[user_name] > _CALLER_BYTES_MAX or self._total_bytes > _ALL_BYTES_MAX:
+        if self._bytes_by_user[user_name] > _USER_BYTES_MAX or self._total_bytes > _ALL_BYTES_MAX:
             raise TooManyRequests(
                 "this master holds too many large requests at once: try again",
                 retry_after_ms=1000,
@@ -176,8 +176,10 @@ class RestRoute:
     def type(self) -> BodyType:
         """The type of the objects in requests and responses."""
         assert self.message is not None
-        custom_list = self.resource.list_kind if self.resource and self.has_custom_objects else ""
-        return BodyType(self.kind_api_version or self.api_version, self.kind, self.message(), custom_list)
+        custom_list_kind = self.resource.list_kind if self.resource and self.has_custom_objects else ""
+        return BodyType(
+            self.kind_api_version or self.api_version, self.kind, self.message(), custom_list_kind
+        )
 
     @property
     def has_custom_objects(self) -> bool:
@@ -230,7 +232,7 @@ class RestCall:
 
     @property
     def resource(self) -> Resource:
-        """The stored resource that the request is about. Only valid if the route has one."""
+        """The route's resource. Only valid if the route has one."""
         assert self.route.resource is not None
         return self.route.resource
 
@@ -295,13 +297,13 @@ class RestCall:
         resource = self.route.resource
         # A `Strategy` subclass has the kind-specific code and limits. The base class has the default limit.
         limit = (Strategy if resource is None else strategy_of(resource.stored)).values_max
-        step = partial(decode, self.media_type, body, values_max=limit)
+        run_decode = partial(decode, self.media_type, body, values_max=limit)
         # YAML is slow to parse, and an alias (`*name`) can expand a few bytes into many values.
         is_slow_yaml = "yaml" in self.media_type and (b"*" in body or len(body) > _SHORT_YAML_BYTES)
         # `is_slow_to_load` means that decoding would first have to compile a custom kind's large schema.
         is_slow = is_slow_yaml or (resource is not None and resource.is_slow_to_load)
         return await compute_in_thread_if(
-            is_slow or estimate_work_bytes(body) > SMALL_BODY_BYTES, step, queue_name="decoding"
+            is_slow or estimate_work_bytes(body) > SMALL_BODY_BYTES, run_decode, queue_name="decoding"
         )
 
     async def read_object(self, options_kind: str = "CreateOptions") -> Any:
@@ -414,7 +416,7 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             yield b"".join(steps)
             steps = []
             size = 0
-        # Do not yield after the first step, so that a short response is never delayed. Later, wait for the
+        # Never pause after the first step, so that a short response is not delayed. Later, wait for the
         # next event loop iteration if all long responses together have used up their time in this one.
         if number:
             await yield_if_due(for_response=True)
@@ -423,6 +425,6 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
 
 async def _chunks_from_thread(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
     """Produces the pieces and joins them into chunks in a worker thread."""
-    take = partial(next, formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES), None)
-    while (chunk := await compute_in_thread(take, queue_name="encoding")) is not None:
+    next_chunk = partial(next, formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES), None)
+    while (chunk := await compute_in_thread(next_chunk, queue_name="encoding")) is not None:
         yield chunk

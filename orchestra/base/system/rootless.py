@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
+# The files that list each user's subordinate user IDs and group IDs.
 _USERS = Path("/etc/subuid")
 _GROUPS = Path("/etc/subgid")
 _APPARMOR: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
@@ -47,7 +48,7 @@ def parse_id_ranges(text: str, owners: tuple[str, ...] = ()) -> list[IdRange]:
     """Parses a file like /etc/subuid. Returns the ranges of `owners` in file order, or all if that is empty.
 
     Malformed lines are skipped, as newuidmap does. With `owners`, a range that overlaps an earlier one is
-    skipped too.
+    skipped too, and at most _RANGES_MAX ranges are returned.
     """
     found: list[IdRange] = []
     for line in text.splitlines():
@@ -147,7 +148,7 @@ def _missing_programs_message(packages: dict[str, str]) -> str:
 
 
 def _user_name() -> str:
-    # Windows has no such module.
+    # Imported here, because Windows has no `pwd` and must still be able to import this file.
     import pwd
 
     try:

@@ -3,15 +3,16 @@
 `orchestra fleet up`, which installs a cluster on the hosts that an inventory file lists, calls it. Masters
 (the control plane) know each other by address, and node agents remember the masters' addresses. Both are
 restarted over SSH with an extra command-line flag that has the new addresses: `initial-cluster` for a master,
-and `master` for an agent. The flag is removed again afterwards. MASTER and AGENT name these two services of a
-host, and `configure` writes the file with a service's flags (its settings).
+and `master` for an agent. The flag is removed again afterwards.
 
-`fleet.cluster` queries the running cluster. `fleet.remotes` has all hosts. `run_on_each` works on hosts in
-parallel. If one fails, it shows the error and continues with the others. `fleet.working` has the hosts that
+`fleet.cluster` queries the running cluster. `fleet.remotes` lists all hosts. `run_on_each` works on hosts in
+parallel. If one fails, it shows the error and continues with the others. `fleet.working` lists the hosts that
 have not failed.
 
-A host's `installed` describes what is installed on it now, and its `desired_*` methods return what the
-inventory asks for. `has_joined` says whether the host's master or agent has joined the cluster.
+A host runs up to two services, MASTER and AGENT. A service's *settings* are its command-line flags, which
+`configure` writes to a file on the host. A host's `installed` describes what is installed on it now, and its
+`desired_*` methods return what the inventory asks for. `has_joined` says whether a service has joined the
+cluster.
 """
 
 from orchestra.base.addresses import API_PORT, PEER_PORT, host_port

@@ -26,8 +26,8 @@ _KEYS_MAX = 200
 def parse_entries(text: str | bytes) -> list[tuple[int, str, object]]:
     """Returns the line number, key and value of each setting.
 
-    Raises: Unreadable, a syntax error with its line. Its message never quotes the text, because the file may
-    contain secrets.
+    Raises: Unreadable if the text is malformed. The error has the line number, but never quotes the text,
+    because the file may contain secrets.
     """
     # `compose` returns PyYAML's tree of nodes, in which NULL is the tag of a null value.
     root = compose(text.encode() if isinstance(text, str) else text)

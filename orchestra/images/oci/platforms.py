@@ -5,7 +5,7 @@ Source: the OCI image specification, image-index.md.
 
 from typing import Final, NamedTuple
 
-# Maps an architecture's name in uname(2) or Debian to Go's name and the CPU variant, where the names differ.
+# Maps an architecture's name in uname(2) or Debian to (Go's name, CPU variant). Other names need no change.
 _ALIASES: Final = {
     "x86_64": ("amd64", ""),
     "x86-64": ("amd64", ""),
@@ -37,8 +37,8 @@ class Platform(NamedTuple):
     def normalized(self) -> "Platform":
         """Returns the platform in its canonical spelling: arm64/v8 becomes arm64, and arm becomes arm/v7."""
         system, architecture, variant = map(str.lower, self)
-        architecture, implied = _ALIASES.get(architecture, (architecture, ""))
-        variant = f"v{variant}" if variant.isdigit() else (variant or implied)
+        architecture, default_variant = _ALIASES.get(architecture, (architecture, ""))
+        variant = f"v{variant}" if variant.isdigit() else (variant or default_variant)
         if (architecture, variant) in (("amd64", "v1"), ("arm64", "v8"), ("arm64", "v8.0")):
             variant = ""
         if architecture == "arm" and not variant:

@@ -45,7 +45,7 @@ class LocalFolder:
         """Returns the size of each file in the folder, by name."""
         found = {}
         for path in self._path.iterdir():
-            # A master may be deleting the file right now.
+            # Another process may delete the file after it was listed.
             with contextlib.suppress(FileNotFoundError):
                 if path.is_file():
                     found[path.name] = path.stat().st_size
@@ -54,7 +54,7 @@ class LocalFolder:
     async def put(self, name: str, source: Path) -> None:
         """Copies a file into the folder under a temporary name, syncs it, and renames it."""
         # A master that was killed may have left partial files. Several clusters may share the folder, so
-        # remove only this cluster's. `name` is orchestra-SERIES-TIMESTAMP, and SERIES differs by cluster.
+        # remove only this cluster's. `name` is orchestra-ID-TIMESTAMP, and each cluster has its own ID.
         for leftover in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
             leftover.unlink(missing_ok=True)
         # `SystemDisk` wraps the operating system's file calls. Its `sync` methods flush to the disk.

@@ -4,7 +4,7 @@ Each kind has a "strategy", a class with its defaults, validation and field desc
 are searched first, and then the ones in `orchestra.objects.docs`, which several kinds share.
 
 A `Kind` is a kind in the API version in which its objects are stored. A `Resource` is a kind in any version
-that the API serves, and its `stored` is the corresponding `Kind`.
+that the API serves, and its `stored` is the corresponding `Kind`. In both, `kind` is the name, such as "Pod".
 """
 
 from collections.abc import Iterator, Mapping
@@ -101,7 +101,7 @@ def choices(message: str, field: str) -> tuple[str, ...]:
 def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str, str]]]:
     """Yields the tables of descriptions in the order in which they are searched."""
     if isinstance(kind, Resource):
-        # `view` is set if this API version differs from the stored one. It describes that version's messages.
+        # Only a version other than the stored one has a `view`, whose `docs` describe that version's fields.
         if kind.view is not None:
             yield kind.view.docs
         kind = kind.stored

@@ -55,6 +55,7 @@ class DnsServer:
         loop = asyncio.get_running_loop()
         with udp, tcp:
             async with self._serving:
+                # The server skips this address if `resolv_conf` lists it, so that it never asks itself.
                 own_address = udp.getsockname()[0]
                 udp_server = UdpServer(udp, self.replies, partial(self._respond, own_address, is_tcp=False))
                 loop.add_reader(udp.fileno(), udp_server.read)

@@ -5,20 +5,21 @@ network. It has a `FamilyRanges` for each IP family, with the pod CIDRs of the n
 the `gateway`: the node's own address, which its pods use as their router and DNS server. This module does no
 I/O.
 
-The rules are fixed: policies and pods change only the elements. The first packet of a connection takes the
+The rules never change: policies and pods change only the elements. The first packet of a connection takes the
 same look-ups however many policies there are:
 
 1. The remote address is mapped to up to three *classes*. A class is a number for a group of addresses that
    policies treat alike. The map `members` gives one class to pods that the same selectors match, and `ranges`
    gives one to addresses that the same ipBlocks match. Every address also has ANY_CLASS.
 2. For each class, the map `ingress` or `egress` is searched with the key (class, the local pod's network
-   device). The value is a number that identifies a set of allowed ports.
-3. The packet is allowed if that number and its destination port are in the nftables set `ports` (single
-   ports) or in one such as `tcp_ranges` (port ranges).
+   device). The value is a number that stands for the allowed ports. Such a *set of ports* is not an nftables
+   set of its own: all of them share the nftables sets of step 3.
+3. The packet is allowed if the pair of that number and its destination port is in the nftables set `ports`
+   (single ports) or in one such as `tcp_ranges` (port ranges).
 
 nftables has no variables, so the packet's priority field (of the type `classid`) carries each number to the
 next look-up. A look-up that finds nothing leaves the field unchanged. That is harmless, because no class has
-the same number as a set of ports.
+the same number as a set of ports. The chain `passed` clears the field before it accepts the packet.
 
 A pod is identified by its device, so it cannot evade its egress rules by giving itself another address. The
 rules run after a Service's address has been translated (DNAT), and before the source address is (SNAT).
@@ -70,13 +71,13 @@ def number_key(number: int) -> bytes:
     return number.to_bytes(4, sys.byteorder)
 
 
-def ports_number(count: int) -> int:
-    """Returns the number that identifies the `count`-th set of ports. `count` is at most 65,535.
+def ports_number(index: int) -> int:
+    """Returns the number that identifies the set of ports with this index, which is at most 65,535.
 
     Its four bytes are a palindrome, such as 01 02 02 01, so byte order does not matter. Versions of nft use
     different byte orders when they look the packet's priority field up in a set such as `tcp_ranges`.
     """
-    half = count.to_bytes(2, "big")
+    half = index.to_bytes(2, "big")
     return int.from_bytes(half + half[::-1], "big")
 
 
@@ -197,11 +198,13 @@ def _entry_chains(layout: NetworkLayout) -> str:
     primary = layout.families[0]
     # The protocol numbers 6 and 17, here and below, are TCP and UDP.
     dns = f"{family_keyword(primary.version)} daddr {primary.gateway} meta l4proto {{ 6, 17 }} ct status dnat"
-    ended = []
+    drop_ended = []
     for version in VERSIONS:
         ip = family_keyword(version)
-        ended.append(f"{ip} saddr . {ip} daddr . th sport . th dport @ended{version} drop")
-    isolated = (f"{device} @{each}_isolated drop" for device in ("iifname", "oifname") for each in DIRECTIONS)
+        drop_ended.append(f"{ip} saddr . {ip} daddr . th sport . th dport @ended{version} drop")
+    drop_isolated = (
+        f"{device} @{each}_isolated drop" for device in ("iifname", "oifname") for each in DIRECTIONS
+    )
     return f"""
     chain {MAIN_CHAIN} {{
         type filter hook postrouting priority 0;
@@ -227,11 +230,11 @@ def _entry_chains(layout: NetworkLayout) -> str:
         tcp flags & (syn | ack) == syn return
         meta l4proto 6 goto midstream
         icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} ip6 hoplimit 255 accept
-        {_lines(*ended)}
+        {_lines(*drop_ended)}
     }}
     # TCP packets other than a SYN that belong to no tracked connection.
     chain midstream {{
-        {_lines(*isolated)}
+        {_lines(*drop_isolated)}
     }}
     # The packet may leave its source. Check the destination's ingress.
     chain arriving {{

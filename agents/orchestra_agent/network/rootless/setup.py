@@ -5,8 +5,10 @@ namespace, but stays in the machine's network. Its pod network is in a separate 
 shares with the user's other agents of the same cluster.
 
 A helper process, the holder (`namespace_holder.py`), keeps both namespaces alive and passes them to each
-agent over an abstract Unix socket. The first agent starts it. The spawner is the process that starts an
-agent's containers. It keeps running while the agent restarts. The masters are the control-plane servers.
+agent over an abstract Unix socket. An agent that finds no holder starts one.
+
+The spawner is the process that starts an agent's containers, and it keeps running while the agent restarts.
+The masters are the control-plane servers.
 """
 
 import asyncio
@@ -105,7 +107,7 @@ def enter_namespaces(settings: AgentSettings) -> None:
             # The user has no subordinate ids in /etc/subuid, or lacks the programs that map them.
             raise user_namespace.UserNamespaceUnavailable(why)
         os.umask(FILES_UMASK)
-        # The lock fails if another agent is using this data directory.
+        # `locked` raises if another agent is using this data directory.
         with locked(settings.data_dir):
             id_file.write_text(_holder.network_id)
         _connect_to_holder()
@@ -120,8 +122,9 @@ def _network_id(settings: AgentSettings) -> str:
     """Returns the id of the pod network that this agent shares with the user's other agents.
 
     If the node's address is a loopback address, the cluster is confined to this machine, and gets a network
-    of its own. If no address is configured, the masters' addresses decide. All other clusters share the
-    network _TUNNEL, because the machine's UDP port for VXLAN can be forwarded into only one namespace.
+    of its own. So does the cluster of a node without a configured address, if all masters have loopback
+    addresses. All other clusters share the network _TUNNEL, because the machine's UDP port for VXLAN can be
+    forwarded into only one namespace.
     """
     # `is_loopback` expects an address with a port, so the node's address gets an arbitrary port.
     addresses = [host_port(settings.address, 1)] if settings.address else settings.masters
@@ -169,7 +172,7 @@ def _start_holder(connection: socket.socket) -> None:
         if not _is_in_user_namespace():
             with open(user_namespace.create(), "rb", buffering=0) as namespace:
                 user_namespace.enter(namespace.fileno())
-        # `is_rootless` is true once `pod_network.fd` is set, that is, when a holder is being restarted.
+        # `is_rootless` means that this agent already has the network namespace open, from an earlier holder.
         network_fd = os.dup(netns.pod_network.fd) if netns.pod_network.is_rootless else netns.create()
         try:
             fds = (listener.fileno(), network_fd)

@@ -1,7 +1,7 @@
 """The output of a pod's state machine (`machine.py`): instructions, which the pod's worker carries out.
 
 The worker (`pods/worker.py`) is the task of the node agent that does all I/O for one pod. It reports the
-outcome of an instruction to the machine as an event from `events.py`.
+outcome of an instruction to the state machine as an event from `events.py`.
 
 An instruction about a container has the container's name and its `run`. A run is one start of a container:
 the first is number 1, and each restart is the next.
@@ -98,7 +98,7 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class AwaitDrain:
-    """A deleted pod has begun to wait for its traffic to stop. The worker has nothing to do for this.
+    """A notice that a deleted pod now waits for its traffic to stop. The worker ignores it.
 
     The wait ends when the master (the control plane) confirms that no node routes connections to the pod any
     more, or when a timer expires. The state machine then emits the instructions that stop the containers.

@@ -12,7 +12,7 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     copy            the last complete copy that was received from another node
     snapshots/NAME  a snapshot
     restored        a copy of a snapshot that is about to become `data`
-    draft           the folder being received; an outdated `copy` is reused as the next draft, to skip blocks
+    draft           the folder being received; it begins as an outdated `copy`, if there is one
     next-copy       a complete draft that is about to become `copy`
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
@@ -126,7 +126,7 @@ class VolumeHome:
     def install(self, task: str, source: str, old_data_name: str) -> bool:
         """Makes the folder `source` the volume's data. A repeat with the same `task` id changes nothing.
 
-        Any previous data folder is renamed to `old_data_name`. Returns whether there was one.
+        Any previous data folder is renamed to `old_data_name`. Returns whether a folder of that name exists.
         """
         task_file = self._path / "installed"
         source_folder = self.folder(source)
@@ -141,7 +141,7 @@ class VolumeHome:
         return self.folder(old_data_name).exists()
 
     def retire(self, name: str) -> bool:
-        """Renames the data folder to `name`. Returns whether a folder of that name now exists."""
+        """Renames `data`, if it exists, to `name`. Returns whether a folder of that name now exists."""
         data = self.folder(DATA_FOLDER)
         if data.exists():
             self._rename(data, self.folder(name))

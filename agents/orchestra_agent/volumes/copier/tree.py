@@ -127,10 +127,10 @@ def _open_next(levels: list[tuple[int, bytes, list[bytes]]]) -> None:
         if len(levels) > DEPTH_MAX:
             raise OrchestraError(f"directories are nested more than {DEPTH_MAX} deep")
         name = names.pop()
-        inner = os.path.join(path, name)
+        child_path = os.path.join(path, name)
         # The pod may have removed the file since the directory was listed.
-        with errors_with_path(inner), contextlib.suppress(FileNotFoundError):
-            levels.append((os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=fd), inner, []))
+        with errors_with_path(child_path), contextlib.suppress(FileNotFoundError):
+            levels.append((os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=fd), child_path, []))
             return
 
 
@@ -145,8 +145,8 @@ def _make_item(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> Tr
 
 
 def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
-    mtime_far, mtime_ns = _split(status.st_mtime_ns)
-    atime_far, atime_ns = _split(status.st_atime_ns)
+    mtime_far, mtime_ns = _split_time(status.st_mtime_ns)
+    atime_far, atime_ns = _split_time(status.st_atime_ns)
     return Entry(
         path=path,
         mode=status.st_mode,
@@ -164,7 +164,7 @@ def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
     )
 
 
-def _split(time_ns: int) -> tuple[int, int]:
+def _split_time(time_ns: int) -> tuple[int, int]:
     """Splits a time into seconds and nanoseconds, whose sum is the time.
 
     An Entry stores them in `*_far_seconds` and `*_ns`. The seconds are 0 unless the time is too far from 1970
@@ -184,7 +184,7 @@ def times_of(entry: Entry) -> tuple[int, int]:
 def attributes_of(handle: str) -> list[Attribute]:
     """Returns a file's extended attributes.
 
-    The list is empty if the file system has none, or if the pod removes one while they are read.
+    The list is empty if the file system does not support them, or if the pod removes one while they are read.
     """
     try:
         names = sorted(os.fsencode(name) for name in os.listxattr(handle) if name != _SELINUX_ATTRIBUTE)
@@ -233,7 +233,7 @@ def comparison_key(entry: Entry) -> bytes:
 
 
 def checksum(tree: Tree) -> str:
-    """The SHA-256 of all names, attributes and contents."""
+    """Returns a SHA-256 of all entries of a tree. It covers file contents through the entries' hashes."""
     total = hashlib.sha256()
     for path in sorted(tree):
         total.update(hashlib.sha256(comparison_key(_with_clamped_mtime(tree[path]))).digest())

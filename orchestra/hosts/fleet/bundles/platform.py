@@ -19,17 +19,14 @@ def format_version(version: tuple[int, ...]) -> str:
 
 @dataclass(frozen=True)
 class HostPlatform:
-    """The properties of a host that determine which wheels it can run.
-
-    `libc_version` and `python` each consist of a major and a minor number.
-    """
+    """The properties of a host that determine which wheels it can run."""
 
     # Linux's name of the architecture, such as "aarch64".
     arch: str
     # "glibc" or "musl".
     libc: str
+    # The versions of the C library and of Python, each as (major, minor).
     libc_version: tuple[int, ...]
-    # The version of Python.
     python: tuple[int, ...]
 
     def __str__(self) -> str:
@@ -47,12 +44,12 @@ class HostPlatform:
 
     def tags(self) -> frozenset[Tag]:
         """Returns the full compatibility tags (PEP 425) of the wheels that run on this platform."""
-        name = f"cp{self.python[0]}{self.python[1]}"
+        interpreter = f"cp{self.python[0]}{self.python[1]}"
         platform_tags = self.platform_tags()
         return frozenset(
             (
-                *cpython_tags(self.python, [name], platform_tags),
-                *compatible_tags(self.python, name, platform_tags),
+                *cpython_tags(self.python, abis=[interpreter], platforms=platform_tags),
+                *compatible_tags(self.python, interpreter, platform_tags),
             )
         )
 

@@ -2,11 +2,12 @@
 
 A fleet is a group of machines on which that command installs and manages a cluster over ssh. The readers of
 Orchestra's own format (`files.py`) and of Ansible's (`ansible.py`) share these functions. The parameter
-`what` names the value in error messages.
+`what` names the value in error messages. An `InventoryError` has a line number, or 0 if no line is to blame.
 
 A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
-children of a mapping, and its `items` are those of a list. For an unquoted scalar, `text` is the source text,
-such as "1.10" where `value` is 1.1. Otherwise it is "". The parser raises `Unreadable` for a syntax error.
+children of a mapping, and its `items` are those of a list. `line_at((key,))` returns the line of one key. For
+an unquoted scalar, `text` is the source text, such as "1.10" where `value` is 1.1. Otherwise it is "". The
+parser raises `Unreadable` for a syntax error.
 """
 
 import shlex
@@ -135,9 +136,9 @@ def with_setting(host: InventoryHost, key: str, node: TreeNode) -> InventoryHost
             # ssh uses the first value of an option, so the new ones go in front to override the others.
             return replace(host, ssh_options=(*_ssh_options(node), *host.ssh_options))
         case "labels":
-            former = host.agent.get("labels", {})
-            assert isinstance(former, dict)
-            return replace(host, agent={**host.agent, "labels": former | _labels(node)})
+            old_labels = host.agent.get("labels", {})
+            assert isinstance(old_labels, dict)
+            return replace(host, agent={**host.agent, "labels": old_labels | _labels(node)})
         case "master":
             return replace(host, master={**host.master, **_flag_values(mapping_entries(node, key))})
         case "agent":
@@ -158,8 +159,8 @@ def _plain_value(node: TreeNode) -> object:
         return {key: _plain_value(each) for key, each in node.members.items()}
     if node.items:
         return [_plain_value(each) for each in node.items]
-    is_changed = type(node.value) in (int, float) and node.text and node.text != str(node.value)
-    return node.text if is_changed else node.value
+    would_change_spelling = type(node.value) in (int, float) and node.text and node.text != str(node.value)
+    return node.text if would_change_spelling else node.value
 
 
 def _list(node: TreeNode, what: str) -> list[str]:

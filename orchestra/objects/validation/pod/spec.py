@@ -10,7 +10,8 @@ writes by Orchestra's controllers.
 `errors.with_kubernetes_path(ours, theirs)` returns a view of `errors` for a field whose errors Kubernetes
 reports at another path: REST clients see `theirs`, and other clients `ours`. `errors.one_of` also accepts "",
 unless it is called with `optional=False`. `ip_problem` and the functions in `names` are syntax checks, which
-return an error message or None. `errors.check` runs one, and returns whether the value passed.
+return an error message or None. `errors.check` runs one, and returns whether the value passed. The methods
+`*_if_set` take a message and the name of one of its fields, and check that field unless it is unset.
 """
 
 from collections.abc import Mapping
@@ -133,9 +134,9 @@ def validate_pod_spec(errors: FieldErrors, spec: core.PodSpec, path: str) -> Non
     for index, scheduling_gate in enumerate(spec.schedulingGates):
         gate_path = f"{path}.schedulingGates[{index}]"
         name_path = f"{gate_path}.name"
-        at_gate = errors.with_kubernetes_path(name_path, gate_path)
-        if at_gate.check(name_path, scheduling_gate.name, names.qualified_name):
-            at_gate.unique(name_path, scheduling_gate.name, seen)
+        name_errors = errors.with_kubernetes_path(name_path, gate_path)
+        if name_errors.check(name_path, scheduling_gate.name, names.qualified_name):
+            name_errors.unique(name_path, scheduling_gate.name, seen)
 
 
 def _validate_containers(
@@ -158,9 +159,9 @@ def _validate_containers(
                 for number, policy in enumerate(container.resizePolicy):
                     if policy.restartPolicy == "RestartContainer" and not container.restartPolicy:
                         policy_path = f"{item_path}.resizePolicy[{number}].restartPolicy"
-                        at_list = errors.with_kubernetes_path(policy_path, f"{item_path}.resizePolicy")
+                        policy_errors = errors.with_kubernetes_path(policy_path, f"{item_path}.resizePolicy")
                         detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
-                        at_list.invalid(policy_path, policy.restartPolicy, detail)
+                        policy_errors.invalid(policy_path, policy.restartPolicy, detail)
     host_ports = set[tuple[int, str, str]]()
     for index, container in enumerate(spec.containers):
         for number, port in enumerate(container.ports):
@@ -246,11 +247,11 @@ def validate_tolerations(errors: FieldErrors, spec: core.PodSpec | node.Scheduli
         errors.one_of(f"{item_path}.operator", toleration.operator, _TOLERATION_OPERATORS)
         errors.one_of(f"{item_path}.effect", toleration.effect, TAINT_EFFECTS)
         value_path = f"{item_path}.value"
-        at_operator = errors.with_kubernetes_path(value_path, f"{item_path}.operator")
+        value_errors = errors.with_kubernetes_path(value_path, f"{item_path}.operator")
         if toleration.operator != "Exists":
-            at_operator.check(value_path, toleration.value, names.label_value)
+            value_errors.check(value_path, toleration.value, names.label_value)
         elif toleration.value:
-            at_operator.invalid(
+            value_errors.invalid(
                 value_path, toleration.value, "value must be empty when `operator` is 'Exists'"
             )
         if toleration.HasField("tolerationSeconds") and toleration.effect != "NoExecute":

@@ -1,8 +1,9 @@
 """The write requests that create and update custom objects.
 
-`writing.py` builds them, and `writes/chain.py` calls their methods. The attribute `form` is the CRD version
-that the request uses. An object goes through defaulting, admission and validation in that version. In
-`commit`, the `converter` converts it to the storage version, if necessary through the conversion webhook.
+`writing.py` builds these requests, and `writes/chain.py` calls their methods. The attribute `form` is the CRD
+version that the request uses, such as v1beta1. An object goes through defaulting, admission and validation in
+that version. In `commit`, the `converter` converts it to the storage version, if necessary through the
+conversion webhook.
 
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
 content is to prune it and set its defaults by the version's schema. An object's `schemaHash` is the hash of
@@ -57,7 +58,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self.converter = converter
         self.stored = stored
         if self.write_options.strict and self.obj.schemaHash == form.schema_hash:
-            # The API has already settled the content, in order to report unknown fields.
+            # The content was already settled when the client's request was decoded, to report unknown fields.
             self._settled = self.obj.content
         return self
 
@@ -214,8 +215,8 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
                 wanted.content = rules.with_status_of(wanted.content, old.content)
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
-        # Sets metadata.managedFields of `obj` from its compressed form, the "pack". If only their timestamps
-        # would change, `obj` gets those of `old` instead.
+        # Stores the new managedFields, which are encoded as bytes (a "pack"), in the metadata of `obj`. If
+        # the write would change only their timestamps, `obj` gets the managedFields of `old` instead.
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)
@@ -230,6 +231,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
         stored = self.stored
         return bool(
             stored.apiVersion != storage.api_version
+            # `old` is `stored` after settling. They differ if the schema has gained a default, for example.
             or (self.form is storage and stored.content != self.old.content)
         )
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import OpenRequest
 
 # This environment variable holds the pid of a spawner that has its own mount namespace already. Unlike a
-# Python variable, it survives when a starting spawner executes itself again.
+# Python variable, it survives when the spawner restarts its program with execve(2).
 _OWN_MOUNTS_VARIABLE = "ORCHESTRA_SPAWNER_WITH_OWN_MOUNTS"
 # (name in /proc/PID/ns, CLONE_NEW* flag) of each kind of namespace that a pod's containers share.
 _ALL_KINDS = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("net", syscalls.CLONE_NEWNET)]
@@ -41,7 +41,7 @@ def enter_own() -> None:
     Raises: OSError.
     """
     # `is_host_root` is false for a process that is root only in a user namespace.
-    if os.geteuid() == 0 and (syscalls.is_host_root() or _can_return()):
+    if os.geteuid() == 0 and (syscalls.is_host_root() or _can_reenter_pid_namespace()):
         if os.environ.get(_OWN_MOUNTS_VARIABLE) != str(os.getpid()):
             syscalls.unshare(syscalls.CLONE_NEWNS)
             syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
@@ -65,7 +65,7 @@ def enter_own() -> None:
     syscalls.mount("proc", "/proc", "proc", syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC)
 
 
-def _can_return() -> bool:
+def _can_reenter_pid_namespace() -> bool:
     """Whether this process may enter its own PID namespace, as it must after each fork into another."""
     own = os.open("/proc/self/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -147,8 +147,8 @@ def _enter_new(
     kinds: list[tuple[str, int]], request: OpenRequest | None, spare: Sequence[tuple[int, int]] = ()
 ) -> None:
     """Enters the spare namespaces, or else new ones, and sets the host name and sysctls of the request."""
-    for fd, kind in spare:
-        syscalls.setns(fd, kind)
+    for fd, flag in spare:
+        syscalls.setns(fd, flag)
     if not spare:
         syscalls.unshare(sum(flag for _, flag in kinds))
     if request is None:
@@ -163,8 +163,8 @@ def _open_namespaces(pid: int | str, kinds: list[tuple[str, int]]) -> list[tuple
     """Opens the namespaces of a process. Raises: OSError."""
     namespaces: list[tuple[int, int]] = []
     try:
-        for name, kind in kinds:
-            namespaces.append((os.open(f"/proc/{pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC), kind))
+        for name, flag in kinds:
+            namespaces.append((os.open(f"/proc/{pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC), flag))
     except OSError:
         close_all(fd for fd, _ in namespaces)
         raise
@@ -175,15 +175,15 @@ def _make_in_process(
     kinds: list[tuple[str, int]], request: OpenRequest | None, spare: list[tuple[int, int]]
 ) -> list[tuple[int, int]]:
     """Creates namespaces by moving this process into them and back. A fork would take five times as long."""
-    own: list[tuple[int, int]] = []
+    original: list[tuple[int, int]] = []
     try:
-        own = _open_namespaces("self", kinds)
+        original = _open_namespaces("self", kinds)
         _enter_new(kinds, request, spare)
         return _open_namespaces("self", kinds)
     finally:
-        for fd, kind in own:
-            syscalls.setns(fd, kind)
-        close_all(fd for fd, _ in (*own, *spare))
+        for fd, flag in original:
+            syscalls.setns(fd, flag)
+        close_all(fd for fd, _ in (*original, *spare))
 
 
 def _make_by_fork(

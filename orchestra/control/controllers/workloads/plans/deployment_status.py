@@ -94,6 +94,7 @@ def status_with_counts(
         "availableReplicas": available,
         "unavailableReplicas": max(0, sum(draft.size for draft in drafts) - available),
     }
+    # A count of 0 is left unset.
     for field, value in values.items():
         if value:
             setattr(status, field, value)
@@ -139,13 +140,13 @@ def is_complete(deployment: apps.Deployment, status: apps.DeploymentStatus) -> b
     )
 
 
-def has_progressed(old: apps.DeploymentStatus, new: apps.DeploymentStatus) -> bool:
+def has_progressed(before: apps.DeploymentStatus, after: apps.DeploymentStatus) -> bool:
     """Whether more pods are updated, ready or available than before, or fewer have an earlier template."""
     return (
-        new.updatedReplicas > old.updatedReplicas
-        or new.replicas - new.updatedReplicas < old.replicas - old.updatedReplicas
-        or new.readyReplicas > old.readyReplicas
-        or new.availableReplicas > old.availableReplicas
+        after.updatedReplicas > before.updatedReplicas
+        or after.replicas - after.updatedReplicas < before.replicas - before.updatedReplicas
+        or after.readyReplicas > before.readyReplicas
+        or after.availableReplicas > before.availableReplicas
     )
 
 
