@@ -1,4 +1,4 @@
-"""The protobuf messages of core/v1, except PersistentVolumes and their claims, which are in `storage`.
+"""The protobuf messages of core/v1, except PersistentVolumes and their claims, which are in `pb.storage`.
 
 They are defined in several files. Each file is imported when a message of it is first used.
 """

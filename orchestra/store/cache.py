@@ -126,7 +126,7 @@ class ObjectCache(Generic[ObjectT_co]):
     All methods return the cached objects themselves, so copy an object before changing it.
 
     has_spec: the kind's protobuf message has the spec as field number 2 and the status as number 3, as a Pod
-        does. Only then can `put` compare the serialized bytes to find which of these parts have changed.
+        does. `put` then compares the serialized bytes to find whether metadata, spec or status has changed.
     decode: without it, all objects stay decoded.
     decoded_max: how many objects stay decoded, not counting those that were put without their stored bytes.
     """
@@ -222,7 +222,7 @@ class ObjectCache(Generic[ObjectT_co]):
     async def iterate_by_index(self, index: str, value: str) -> AsyncIterator[ObjectT_co]:
         """Like `by_index`, but time-sliced.
 
-        It yields the objects that the index lists under `value` at the start, and still does at their turn.
+        It yields the objects that were listed under `value` at the start, unless they no longer are.
         """
         bucket = self._indexes[index].buckets.get(value, ())
         async for entry in iterate_time_sliced(tuple(bucket)):
@@ -256,8 +256,8 @@ class ObjectCache(Generic[ObjectT_co]):
         If an index of this name exists already, it is assumed to be the same, and nothing happens.
 
         Two flags are promises about the function, which let the cache skip it for most updates:
-        sparse: it returns nothing for most objects, and for such an object that can change only with the
-            spec. An example is the index of pods by the PersistentVolumeClaims that they use.
+        sparse: it returns nothing for most objects, and only a change of the spec can make it return values
+            for one of those. An example is the index of pods by the PersistentVolumeClaims that they use.
         of_metadata: its result depends only on the object's metadata.
         """
         if name in self._indexes:
@@ -311,7 +311,8 @@ class ObjectCache(Generic[ObjectT_co]):
     async def clear(self) -> None:
         """Removes all objects, time-sliced.
 
-        Dropping the cache would not free them promptly, because entries and buckets form reference cycles.
+        Just dropping the last reference to the cache would leave them to Python's garbage collector, because
+        entries and buckets form reference cycles.
         """
         for namespace in tuple(self._entries):
             async for name in iterate_time_sliced(tuple(self._entries.get(namespace, ()))):

@@ -1,8 +1,8 @@
 """Cleans up after a node agent that was killed: stops its containers and removes its network configuration.
 
 The agent is Orchestra's kubelet. Its containers are children of the spawner, a separate process that outlives
-the agent, so the spawner is stopped too. `orchestra agent --reset` calls this module, and so does
-`orchestra up`, which runs a cluster on this machine.
+the agent, so the spawner is stopped too. `orchestra agent --reset` calls this module. So does `orchestra up`,
+which runs a cluster on this machine, when it shuts that cluster down.
 """
 
 import asyncio

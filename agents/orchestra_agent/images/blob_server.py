@@ -36,7 +36,7 @@ _REQUEST_BYTES_MAX: Final = 8192
 _REQUEST_TIMEOUT_S: Final = 3.0
 # The timeout of each single read or write on a connection.
 _SOCKET_TIMEOUT_S: Final = 10.0
-# The longest life of a connection.
+# A connection is shut down this long after it was accepted, even if its transfer still makes progress.
 _RESPONSE_TIMEOUT_S: Final = 3600.0
 # How long the server stops accepting after an error, such as running out of file descriptors.
 _ACCEPT_RETRY_DELAY_S: Final = 1.0
@@ -47,7 +47,7 @@ _RANGE: Final = re.compile(rb"bytes=(\d{1,18})-")
 class BlobServer:
     """An HTTP server for the blobs in `folder`, which listens on a free port of `address`.
 
-    `tls` returns the node's own TLS credentials, if it has any. Raises: OSError.
+    `tls` returns the node's own TLS credentials, or None to serve plain HTTP. Raises: OSError.
     """
 
     def __init__(self, folder: Path, address: str, tls: Callable[[], Tls | None]) -> None:

@@ -25,7 +25,8 @@ class FolderWatch:
     def __init__(self, folder: Path, changed: Callable[[], None], *, writes: bool = False) -> None:
         """Begins to call `changed` when the folder's entries change.
 
-        Closing a file after writing to it counts as a change. If `writes` is true, so does every write.
+        Closing a file after writing to it counts as a change. If `writes` is true, so does every single
+        write(2) to a file in the folder.
 
         Raises: OSError, as when too many folders are watched.
         """

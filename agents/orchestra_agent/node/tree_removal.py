@@ -15,7 +15,7 @@ from orchestra_agent.runtime.spawner.linux import mountinfo
 
 
 def mounts_below(folder: Path) -> list[str]:
-    """The mount points in a folder, innermost first."""
+    """Returns the mount points at or below a folder, at any depth, innermost first."""
     found = [each.point for each in mountinfo.read() if Path(each.point).is_relative_to(folder)]
     return sorted(found, key=len, reverse=True)
 
@@ -58,7 +58,7 @@ def _remove_if_empty(name: str, dir_fd: int) -> bool:
 
 
 def _empty(top: int) -> None:
-    """Removes the entries of a directory, in passes, until a pass changes nothing.
+    """Empties the directory with the file descriptor `top`, in passes, until a pass changes nothing.
 
     It works relative to file descriptors, so replacing a directory by a symlink cannot redirect it. It does
     not recurse. To remove `top/a`, it deletes the files in it and renames `top/a/b` to a name such as

@@ -41,7 +41,7 @@ _PACKED_AT_ONCE = 100
 class PodRegistry:
     """The workers of the node's pods, by pod uid.
 
-    `len` counts all pods. Iteration skips packed pods, and `get` unpacks a pod if necessary.
+    `len(registry)` counts all pods. Iteration skips packed pods, and `get` unpacks a pod if necessary.
     """
 
     def __init__(self, supervisor: Supervisor) -> None:
@@ -125,7 +125,10 @@ class PodRegistry:
         return self._workers.get(self._mirrors.pop(uid, ""))
 
     def on_host_network(self) -> list[core.Pod]:
-        """Returns the manifests of the pods that have not ended and that share the node's network."""
+        """Returns the manifests of the pods that have not ended and have no network namespace of their own.
+
+        That applies to hostNetwork pods, and to all pods of a node that has no pod network.
+        """
         return [worker.pod for worker in self.active_workers() if not worker.network.has_own_namespace]
 
     def pods(self) -> list[core.Pod]:
@@ -141,7 +144,6 @@ class PodRegistry:
         self._workers[worker.uid] = self._active[worker.uid] = worker
         suffix = f"/{next(self._serials)}" if worker.uid in self._task_names else ""
         name = self._task_names[worker.uid] = f"pod/{worker.uid}{suffix}"
-        # The supervisor reports `queue_length` in its status.
         self._supervisor.start(name, worker.run, queue_length=lambda: len(worker.mailbox))
         return worker
 

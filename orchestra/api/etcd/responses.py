@@ -74,5 +74,6 @@ def _fill_ops(response: pb.TxnResponse, results: Sequence[OpResult]) -> None:
             op.response_delete_range.header.revision = result.revision
             fill_delete(op.response_delete_range, result)
         elif isinstance(result, TxnResult):
+            # This marks the header as present, although it is empty.
             op.response_txn.header.SetInParent()
             fill_txn(op.response_txn, result)

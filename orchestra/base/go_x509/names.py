@@ -10,6 +10,7 @@ IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 # Labels of visible ASCII characters other than the dot, separated by dots.
 _DOMAIN: Final = re.compile(r"[!-\-/-~]+(?:\.[!-\-/-~]+)*")
+# A stricter syntax, for host names. `matches_host` applies wildcards only to names that have it.
 _HOST: Final = re.compile(r"[a-z0-9_][a-z0-9_-]*(?:\.[a-z0-9_][a-z0-9_-]*)*")
 # The two forms of a mailbox's local part. Source: RFC 2821, §4.1.2.
 _QUOTED_MAILBOX: Final = re.compile(r'"((?:[^\0\t\n\r"\\]|\\[^\0\n\r])*)"@(.*)', re.DOTALL)
@@ -98,7 +99,7 @@ def matches_host(name: str, host: str) -> bool:
     """Whether a certificate's DNS name is valid for a host. `*.a.com` matches `b.a.com`, not `c.b.a.com`."""
     name = name.lower()
     host = host.lower()
-    plain = host.removesuffix(".")
-    if not _HOST.fullmatch(plain) or not _HOST.fullmatch(name.removeprefix("*.")):
+    trimmed_host = host.removesuffix(".")
+    if not _HOST.fullmatch(trimmed_host) or not _HOST.fullmatch(name.removeprefix("*.")):
         return name == host and name not in ("", ".")
-    return name in (plain, "*." + plain.partition(".")[2])
+    return name in (trimmed_host, "*." + trimmed_host.partition(".")[2])

@@ -1,7 +1,8 @@
 """Reads and watches the workload of an evicted pod, to see when the pod has been replaced.
 
 `orchestra drain` uses it, and so does `orchestra rebalance`, which evicts pods that would now be scheduled on
-a better node. A `Workload` holds a controller object, such as a ReplicaSet, and its pods, as they were read.
+a better node. Here, the "controller" is the API object that owns the pod, such as a ReplicaSet. A `Workload`
+is a snapshot of that object and its pods.
 """
 
 import asyncio
@@ -17,7 +18,7 @@ from orchestra.objects.workloads.replacements import PodOwner, Workload
 # Only the pods are watched. The controller is read again at this interval, to notice changes such as fewer
 # replicas.
 _OWNER_POLL_SECONDS: Final = 2.0
-# How many requests in a row may fail without an answer, as when an API server crashes.
+# How many times in a row `until` retries after a timeout, or after finding the API server unavailable.
 UNANSWERED_MAX: Final = 3
 
 

@@ -38,7 +38,7 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
         program = facts.ports.get((port.protocol, port.number))
         if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
-            # For example: "nginx has PORT, which the proxy of routes needs".
+            # For example: "nginx has TCP port 80, which the proxy of routes needs".
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
         # A chain's `web_ports` are those of 80 and 443 that some rule in its netfilter table mentions. The
         # chain is assumed to block the others.
@@ -57,7 +57,7 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
     for reason, recovery in _RECOVERY_REASONS.items():
         unresolved = {}
         for name in names:
-            # Of the warnings since the node's last recovery Event, this keeps only the newest.
+            # `warnings` has only the node's newest warning, or is empty if a recovery Event has followed.
             if warnings := unresolved_warnings(by_node[name, reason] + by_node[name, recovery], recovery):
                 unresolved[name] = warnings
         if unresolved:
@@ -70,7 +70,7 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
 
 
 def unreachable_port_findings(failures: Mapping[int, str]) -> Iterator[Finding]:
-    """Yields a finding for each Ingress port that this computer cannot connect to, which may be intended.
+    """Yields a finding for each Ingress port that this machine cannot connect to, which may be intended.
 
     `failures` maps each port that was tried to the reason why it failed, or to "" if it worked.
     """

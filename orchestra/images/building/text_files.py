@@ -21,8 +21,8 @@ _COMMENT: Final = re.compile(rb"(?:^|(?<=\s))#[^\r\n]*")
 def lines_of(file: Path) -> list[str]:
     """Returns the lines of a file in UTF-8, UTF-16 or UTF-32.
 
-    In a UTF-8 file, invalid bytes are tolerated in comments only. It never guesses another encoding: a
-    misread pattern in an ignore file would match nothing, and the secret that it names would enter the image.
+    In a UTF-8 file, invalid bytes are tolerated in comments only. No other encoding is guessed: a misread
+    pattern in an ignore file would match nothing, so a file with secrets could be copied into the image.
 
     Raises: BuildError, OSError.
     """
@@ -34,21 +34,21 @@ def lines_of(file: Path) -> list[str]:
     data = file.read_bytes()
     # Appending with `>>` can mix encodings: PowerShell appends UTF-16 even to a UTF-8 file, and other shells
     # append 8-bit text even to a UTF-16 file.
-    mixed = BuildError(f"cannot read {file}: it is not text, or it mixes encodings; save it as UTF-8")
+    mixed_error = BuildError(f"cannot read {file}: it is not text, or it mixes encodings; save it as UTF-8")
     # In little-endian UTF-16 a line ends with the bytes "\n\0". So if the last byte is "\n", the last line
     # is 8-bit text.
     if data.startswith(codecs.BOM_UTF16_LE) and data.endswith(b"\n"):
-        raise mixed
+        raise mixed_error
     try:
         # Null bytes indicate UTF-16 or UTF-32. `decode_text` also removes byte order marks, turns all line
         # ends into "\n", and raises Unreadable for invalid bytes.
         text = decode_text(data if b"\0" in data else _COMMENT.sub(_replace_invalid_bytes, data))
     except Unreadable as error:
         raise (
-            mixed if b"\0" in data else BuildError(f"cannot read {file}: line {error.line}: {error}")
+            mixed_error if b"\0" in data else BuildError(f"cannot read {file}: line {error.line}: {error}")
         ) from None
     if "\0" in text:
-        raise mixed
+        raise mixed_error
     return text.removesuffix("\n").split("\n")
 
 

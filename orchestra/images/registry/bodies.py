@@ -1,7 +1,7 @@
 """Streams HTTP bodies between connections and files, for the handlers of Orchestra's OCI image registry.
 
-Unlike Kubernetes, Orchestra has such a registry in its control plane. A transfer holds about one chunk in
-memory, and is aborted after a minute without progress. `disk.run` runs a blocking call in a thread.
+The registry is part of Orchestra's control plane. A transfer holds about one chunk in memory, and is aborted
+after a minute without progress. `disk.run` runs a blocking call in a thread.
 """
 
 import asyncio
@@ -17,8 +17,8 @@ from orchestra.images.registry.errors import RegistryApiError
 log = get_logger("registry")
 
 API_VERSION: Final = ("docker-distribution-api-version", "registry/2.0")
-_SILENCE_SECONDS: Final = 60
-# A download is sent in chunks of this size. The client has _SILENCE_SECONDS to read each one.
+_IDLE_TIMEOUT_SECONDS: Final = 60
+# A download is sent in chunks of this size. The client has _IDLE_TIMEOUT_SECONDS to read each one.
 _DOWNLOAD_CHUNK_BYTES: Final = CHUNK_BYTES // 4
 _RANGE: Final = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
 
@@ -28,7 +28,7 @@ async def read(request: HttpRequest, size: int) -> bytes:
     parts = []
     try:
         while size > 0:
-            async with asyncio.timeout(_SILENCE_SECONDS):
+            async with asyncio.timeout(_IDLE_TIMEOUT_SECONDS):
                 if not (part := await request.read()):
                     break
             parts.append(part)
@@ -72,7 +72,7 @@ async def send(
             await request.begin(status, [*headers, API_VERSION])
             for at in range(start, stop, _DOWNLOAD_CHUNK_BYTES):
                 chunk = await disk.run(os.pread, file.fileno(), min(_DOWNLOAD_CHUNK_BYTES, stop - at), at)
-                await request.write(chunk, _SILENCE_SECONDS)
+                await request.write(chunk, _IDLE_TIMEOUT_SECONDS)
         except OSError as error:
             log.info("a download broke off", digest=digest, why=repr(error))
             # The client must not mistake the response for a complete one.

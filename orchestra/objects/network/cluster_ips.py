@@ -40,7 +40,10 @@ def addresses_of(service: core.Service | None) -> list[str]:
 
 
 def is_complete(service: core.Service) -> bool:
-    """Whether the Service has its IP families set, and a cluster IP for each family if it needs any."""
+    """Whether the Service needs no allocation: it has its IP families, and a cluster IP for each of them.
+
+    A headless Service needs only the families, and an ExternalName Service needs neither.
+    """
     spec = service.spec
     if spec.type == "ExternalName":
         return True
@@ -81,16 +84,16 @@ def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[
 
 def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRanges) -> str:
     """Returns why the Service may not have this cluster IP even if it is free, or "" if it may."""
-    single = ip_network(address)
+    as_network = ip_network(address)
     # `special_use` names a reserved block that the address is in, such as "loopback".
-    if purpose := special_use(single):
+    if purpose := special_use(as_network):
         return f"it is a {purpose} address"
     for block in ranges.pods:
-        if single[0] in block:
+        if as_network[0] in block:
             return f"it is in the pod range {block}"
     # `api_address` is the first usable address of the cluster's first service range.
     if (
-        single[0] == ranges.api_address
+        as_network[0] == ranges.api_address
         and (service.metadata.namespace, service.metadata.name) != KUBERNETES_SERVICE_KEY
     ):
         return "it is kept for the service default/kubernetes"

@@ -1,6 +1,6 @@
 """Writes the sections of `describe` for containers, tolerations and pod templates, in kubectl's format.
 
-The `describe` methods of pods and workloads call it, and so does `orchestra rollout`. A `Description`
+`orchestra describe` uses this module for pods and workloads, and so does `orchestra rollout`. A `Description`
 collects the output: `line` adds a plain line, `field` a name with its value, `values` a name with a list, and
 `labels` and `annotations` a map. The last argument of each is the level of indentation.
 """
@@ -75,8 +75,8 @@ def _describe_container(
 def _describe_ports(out: Description, spec: core.Container, status: core.ContainerStatus | None) -> None:
     container_ports = []
     host_ports = []
-    # Unlike Kubernetes, a node may pick a host port for a container port that has no `hostPort`. It reports
-    # those host ports in `status.ports`, a field that Orchestra has added.
+    # Unlike in Kubernetes, a node without a pod network picks a host port for each container port, even one
+    # without `hostPort`. It reports those host ports in `status.ports`, a field that Orchestra has added.
     assigned = {port.containerPort: port.hostPort for port in status.ports} if status is not None else {}
     for port in spec.ports:
         suffix = f"/{port.protocol or 'TCP'}" + (f" ({port.name})" if port.name else "")

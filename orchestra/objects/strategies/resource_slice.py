@@ -4,9 +4,9 @@ A ResourceSlice lists devices that a driver offers on one node or on several (dy
 The base class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Orchestra's own gRPC
-API just returns a warning, to stay compatible with release 0.4.0, which lacked these checks. `errors.check`
-applies a syntax check from `names` to a value, and returns whether it passes. `check_if_set` does so for an
-optional field of a message.
+API accepts the write with a warning, to stay compatible with release 0.4.0, which lacked these checks.
+`errors.check` applies a syntax check from `names` to a value, and returns whether it passes. `check_if_set`
+applies it to the named field of a message, unless that field is unset.
 """
 
 from orchestra.objects import names

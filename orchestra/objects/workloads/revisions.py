@@ -18,7 +18,11 @@ RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
 def owned_replica_sets(deployment: apps.Deployment, sets: Sequence[apps.ReplicaSet]) -> list[apps.ReplicaSet]:
     """Returns the ReplicaSets that the Deployment controls, oldest revision first."""
     uid = deployment.metadata.uid
-    own = [s for s in sets if any(o.controller and o.uid == uid for o in s.metadata.ownerReferences)]
+    own = [
+        replica_set
+        for replica_set in sets
+        if any(owner.controller and owner.uid == uid for owner in replica_set.metadata.ownerReferences)
+    ]
     return sorted(own, key=revision_of)
 
 

@@ -65,8 +65,8 @@ def _join(arguments: JoinArguments) -> None:
     finally:
         # `only_own_master` is set for a node that has joined before and now has no join string, so that
         # nothing authenticates the master. The master must then run on this machine, as root or as the
-        # agent's user. That is checked only after the call, because the master's socket has no inode until
-        # the master has accepted the connection.
+        # agent's user. The socket's uid is trusted only once the master has accepted the connection, which
+        # gives the socket an inode. That is why this is checked after the call.
         owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
         channel.close()
         if arguments.only_own_master and (
@@ -74,8 +74,8 @@ def _join(arguments: JoinArguments) -> None:
         ):
             raise BlockingCallError("another user's program, or none, answers there")
     # `files.next_key` has the key that has just been certified, which now becomes the node's key.
-    # `files.state` has the JoinState, whose `joined_by` identifies the join token, if one was used. A later
-    # start of the agent compares it with its configured token, to notice that the user has supplied another.
+    # `files.state` has the JoinState. Its `joined_by` is the join token's ID or, without a token, the
+    # masters' addresses. A restarted agent uses it to notice that it has been given another token.
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())
     files.save(
@@ -87,8 +87,8 @@ def _join(arguments: JoinArguments) -> None:
 
 def main() -> JoinExitCode:
     """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
-    # A master accepts local processes of root or of its own Unix user without credentials. The node agent
-    # gives up that privilege by tagging itself as a relay, because it opens connections for others, as in
+    # A master accepts local processes of root or of its own Unix user without credentials, unless they are
+    # tagged as a relay. The node agent has that tag, because it opens connections for others, as in
     # port-forward. This subprocess has inherited the tag, and removes it to be able to join without a token.
     tag_as_relay(is_relay=False)
     try:

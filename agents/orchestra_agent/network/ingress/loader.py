@@ -34,6 +34,7 @@ class IngressLoader:
 
     context: the agent's settings, its node's properties such as name and address, and its container runtime.
     registry: yields a worker, as in the kubelet, for each pod on the node. `worker.pod` is the Pod.
+    network: the node's pod network and Services.
     save_routes: stores the routes on disk, for the next start of the agent.
     outbox: the queue of reports to the master.
     scale_to_zero: the agent's component that wakes workloads which are scaled to zero.
@@ -89,6 +90,7 @@ class IngressLoader:
         for `pending`, and until the proxy has applied the batch. The agent acknowledges the batch to the
         master when the returned task ends, or at once if the result is None.
         """
+        # Each "order" is one update. If it is about a piece, its `object.route` is that piece, serialized.
         if not self._is_loaded and any(order.object.HasField("route") for order in orders.orders):
             # The first access to `_manager` creates it, and sets `_is_loaded`.
             pieces = self._manager.pieces

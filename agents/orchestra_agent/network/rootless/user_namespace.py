@@ -42,12 +42,12 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
     """Returns a file descriptor of the user namespace of the agent's running spawner, or None if none runs.
 
     Raises: UserNamespaceUnavailable if the agent must not use subordinate ids, because its spawner was
-    started, or its images were unpacked, without them. PREDATE_IDS_MESSAGE is the text that says so.
+    started, or its images were unpacked, before it had such ids. PREDATE_IDS_MESSAGE tells the user so.
     """
     if ImageStoreLayout(data_dir / "images").has_images_without_id_maps:
-        # Orchestra 0.4.0 unpacked these images with this user as the owner of all files. Subordinate ids
-        # would require pulling them again. The containers would then run under new uids, and could no longer
-        # write to their existing volumes.
+        # These images are from Orchestra 0.4.0, which had no subordinate ids and made this user the owner of
+        # all files. With such ids, the images would have to be pulled again. The containers would then run
+        # under new uids, and could no longer write to their existing volumes.
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
@@ -65,8 +65,8 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
         except OSError:
             # The process has just exited.
             continue
-        # A map with only one line has no subordinate ids. A spawner in this process's namespace has none
-        # either, because this process is still in the namespace in which it was started.
+        # A map with only one line has no subordinate ids. This process has not called `enter` yet, so a
+        # spawner in the same namespace was also started without subordinate ids.
         if len(uid_map) > 1 and not is_current(namespace):
             return namespace
         os.close(namespace)
@@ -173,7 +173,7 @@ def enter(namespace: int) -> None:
     id_maps = [Path("/proc/self", name).read_text().split() for name in _ID_MAP_FILES]
     agent_namespace.user = uid_on_machine
     agent_namespace.maps = "\n".join(" ".join(fields) for fields in id_maps)
-    # Every third field of a map is the size of a range. Only ids that exist as both user and group count.
+    # `count` is the number of mapped uids or gids, whichever is lower. Every third field is a range's size.
     agent_namespace.count = min(sum(map(int, fields[2::3])) for fields in id_maps)
 
 

@@ -24,17 +24,17 @@ def encode(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
     for field in fields:
         field_index = _INDEX_BY_FIELD.get(field)
         if field_index is not None:
-            # An indexed field (§6.1). `bits` is the size of the integer's prefix, and `first` has the higher
-            # bits of the first byte.
+            # An indexed field (§6.1). `bits` is the size of the integer's prefix, and `first` has the flag
+            # bits that precede this prefix in the first byte.
             parts.append(encode_integer(field_index, bits=7, first=0x80))
             continue
         name, value = field
         # A literal that is never indexed (§6.2.3), or a literal without indexing (§6.2.2).
-        kind = 0x10 if name in _SECRET else 0
+        flags = 0x10 if name in _SECRET else 0
         name_index = _INDEX_BY_NAME.get(name)
         if name_index is None:
-            parts += (bytes((kind,)), encode_integer(len(name), bits=7), name)
+            parts += (bytes((flags,)), encode_integer(len(name), bits=7), name)
         else:
-            parts.append(encode_integer(name_index, bits=4, first=kind))
+            parts.append(encode_integer(name_index, bits=4, first=flags))
         parts += (encode_integer(len(value), bits=7), value)
     return b"".join(parts)

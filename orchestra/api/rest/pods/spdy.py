@@ -93,7 +93,7 @@ class Reset(NamedTuple):
 
 
 class Ping(NamedTuple):
-    """A PING. An odd number is the client's own, which must be echoed. An even one is the echo of ours."""
+    """A PING. An odd number must be echoed. An even one is the client's reply to a ping of this server."""
 
     number: int
 
@@ -134,27 +134,26 @@ class Decoder:
                 continue
             if len(buffer) < _FRAME_HEADER.size:
                 return
-            first, second = _FRAME_HEADER.unpack_from(buffer)
-            size = second & 0xFF_FFFF
-            is_last = bool(second & _FIN)
-            if first <= _STREAM_ID_MASK:
+            first_word, second_word = _FRAME_HEADER.unpack_from(buffer)
+            size = second_word & 0xFF_FFFF
+            is_last = bool(second_word & _FIN)
+            if first_word <= _STREAM_ID_MASK:
                 # The control bit is clear, so this is a data frame.
                 self._take(_FRAME_HEADER.size)
-                self._stream = first
+                self._stream = first_word
                 self._missing_bytes = size
                 self._is_last = is_last
                 if not size:
-                    yield Data(first, b"", is_last)
-            elif first >> 16 != _CONTROL >> 16:
+                    yield Data(first_word, b"", is_last)
+            elif first_word >> 16 != _CONTROL >> 16:
                 raise SpdyError("a frame is not of SPDY/3")
             elif size > CONTROL_BYTES_MAX:
                 raise SpdyError(f"a control frame has more than {CONTROL_BYTES_MAX} bytes")
             elif len(buffer) < _FRAME_HEADER.size + size:
                 return
             else:
-                yield self._control(
-                    first & 0xFFFF, self._take(_FRAME_HEADER.size + size)[_FRAME_HEADER.size :], is_last
-                )
+                body = self._take(_FRAME_HEADER.size + size)[_FRAME_HEADER.size :]
+                yield self._control(first_word & 0xFFFF, body, is_last)
 
     def _take(self, size: int) -> bytes:
         taken = bytes(self._buffer[:size])

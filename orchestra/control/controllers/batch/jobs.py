@@ -70,7 +70,7 @@ def _is_relevant_change(old: core.Pod | None, new: core.Pod | None) -> bool:
 
 @dataclass(slots=True)
 class _JobState:
-    """What the controller keeps in memory about a running Job. It is lost when the leader changes."""
+    """What the controller keeps only in memory about a running Job, and loses in a restart or failover."""
 
     # The Job's uid.
     uid: str
@@ -119,18 +119,19 @@ class JobsReconciler:
         if job is None or not jobs.may_run_pods(job) or not jobs.has_built_in_controller(job):
             self._states.pop(key, None)
             return DONE
-        own = [
+        uncounted = [
             pod
             for pod in self._pods.by_index(_UNCOUNTED, job.metadata.uid)
             if pod.metadata.namespace == key[0]
         ]
         # Only active pods are adopted: a pod that has ended may have been counted by an earlier owner.
-        pods = plan_ownership(job, own + self._dependents.orphans_for(job), may_adopt=is_active)
-        if await self._adopt_and_track(job, pods):
+        orphans = self._dependents.orphans_for(job)
+        ownership = plan_ownership(job, uncounted + orphans, may_adopt=is_active)
+        if await self._adopt_and_track(job, ownership):
             return ReconcileResult(requeue_after_ns=0)
         state = self._state_of(job)
         now_ns = self._clock.wall_ns()
-        step = plan(job, pods.owned, state.streak, now_ns // NS_PER_SECOND)
+        step = plan(job, ownership.owned, state.streak, now_ns // NS_PER_SECOND)
         state.streak = step.streak
         self._assign_names(key[0], step.create, state)
         # The timer is set before the writes, so that the Job's deadline is enforced even if they fail.
@@ -139,26 +140,26 @@ class JobsReconciler:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         await self._apply_step(job, step)
         # A Job with many pods is not reconciled again for a moment, so that many changes cost one reconcile.
-        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(own)))
+        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(uncounted)))
 
-    async def _adopt_and_track(self, job: batch.Job, pods: OwnershipPlan[core.Pod]) -> bool:
+    async def _adopt_and_track(self, job: batch.Job, ownership: OwnershipPlan[core.Pod]) -> bool:
         """Adopts and releases pods, and adds the finalizer to active pods. Returns whether it wrote."""
-        needing_finalizer = list(pods.adopt)
+        needing_finalizer = list(ownership.adopt)
         if not needing_finalizer:
             needing_finalizer = [
-                pod for pod in pods.owned if is_active(pod) and not has_tracking_finalizer(pod)
+                pod for pod in ownership.owned if is_active(pod) and not has_tracking_finalizer(pod)
             ]
-        await self._dependents.adopt_and_release(job, pods)
+        await self._dependents.adopt_and_release(job, ownership)
         await run_in_batches(
             [
                 partial(self._writes.mutate, key_of(job), pod, add_tracking_finalizer)
                 for pod in needing_finalizer
             ]
         )
-        return bool(needing_finalizer or pods.release)
+        return bool(needing_finalizer or ownership.release)
 
     def _state_of(self, job: batch.Job) -> _JobState:
-        """Returns a Job's in-memory state. A new leader rebuilds the back-off from the remaining pods."""
+        """Returns a Job's in-memory state. If it has none, the back-off is rebuilt from the Job's pods."""
         key = key_of(job)
         uid = job.metadata.uid
         if key not in self._states or self._states[key].uid != uid:
@@ -172,7 +173,7 @@ class JobsReconciler:
         return self._states[key]
 
     def _assign_names(self, namespace: str, pods: Sequence[core.Pod], state: _JobState) -> None:
-        """Gives new pods their names, instead of leaving that to the store.
+        """Generates the names of new pods from their generateName, which the API server would otherwise do.
 
         A create that timed out may still succeed. Its retry gets the same name, so that no extra pod results.
         """

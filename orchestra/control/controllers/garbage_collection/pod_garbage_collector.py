@@ -1,6 +1,6 @@
 """The pod garbage collector, which removes abandoned pods and surplus finished pods.
 
-A pod is abandoned if its node does not exist, or if it was deleted before it was scheduled.
+A pod is abandoned if its node does not exist, or if it has a deletionTimestamp but was never scheduled.
 `plans/pod_garbage_collector.py` has the rules.
 
 Unlike Kubernetes, Orchestra has *fenced* pods, such as those of a StatefulSet. A fenced pod must not be
@@ -57,7 +57,7 @@ _SURPLUS_PER_RECONCILE_MAX = 256
 
 
 class PodGarbageCollector:
-    """Removes pods whose node does not exist, deleted pods without a node, and the oldest finished pods."""
+    """Removes abandoned pods, and the oldest finished pods if there are too many."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
@@ -98,8 +98,8 @@ class PodGarbageCollector:
     def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None and old is not None:
             for pod in self._pods.by_index(BY_NODE, old.metadata.name):
-                # Restart the wait. A time that is stored already dates from an earlier deletion of this Node,
-                # and its agent may have renewed its lease since.
+                # Restart the wait. Any existing entry dates from an earlier deletion of this Node, and the
+                # agent may have renewed its lease since.
                 self._safe_at_ns.pop(pod.metadata.uid, None)
                 self.queue.add(key_of(pod))
 
@@ -131,6 +131,7 @@ class PodGarbageCollector:
     async def _remove_fenced(self, pod: core.Pod, reason: str) -> ReconcileResult:
         """Removes a fenced pod once it has certainly stopped. Deleting its Node does not stop the machine."""
         if not is_deleting(pod):
+            # This graceful deletion only sets the deletionTimestamp, which queues the pod again.
             await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()

@@ -1,8 +1,8 @@
 """Login sessions of browsers for the dashboard.
 
-`orchestra dashboard` asks for a single-use code and puts it into a link. The browser then exchanges the code
-for a bearer token, which "begins" the session. Both have the form ID.SECRET, with the same ID but different
-secrets.
+`orchestra dashboard` asks for a single-use code and puts it into a link. The session "begins" when the
+browser exchanges that code for a bearer token. The code and the token both have the form ID.SECRET, with the
+same ID but different secrets.
 
 A session is a `Credential`, a record in the cluster's database, with its user's name and groups. So every
 master (control plane server) accepts it, and revoking the user's credentials removes it too. It never
@@ -70,7 +70,7 @@ class BrowserSessions:
             groups=[group for group in user.groups if group != AUTHENTICATED],
             token_hash=token_hash(code),
             created_seconds=now,
-            # The credential first expires with the code. `begin` extends it to the session's `ends_seconds`.
+            # This is the code's expiry. `begin` replaces it with the session's `ends_seconds`.
             expires_seconds=min(now + CODE_SECONDS, ends),
             session=Credential.Session(ends_seconds=ends),
         )
@@ -142,8 +142,8 @@ class BrowserSessions:
             begun.session.has_begun = True
             return [begun], ()
 
-        # Check the code before taking the write lock, so that invalid codes from unauthenticated callers
-        # cannot delay the writes of credentials.
+        # Call `plan` once without the write lock, only so that it raises for an invalid code. That way,
+        # unauthenticated callers cannot delay the writes of credentials.
         await self._find(code)
         plan()
         await self._cache.change_credentials(plan)

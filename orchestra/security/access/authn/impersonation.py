@@ -1,8 +1,8 @@
 """Parses the impersonation headers of a call, as Kubernetes defines them.
 
 A client sets them for `--as`. Orchestra's API servers also set them when they forward a user's call to the
-elected leader among them. This module does not check that the caller may impersonate; `filters/guard.py`
-does.
+elected leader among them. This module does not check that the caller may impersonate;
+`orchestra.security.access.filters.guard` does.
 """
 
 from typing import Final
@@ -46,7 +46,7 @@ def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attribut
     if len(extra) > _EXTRAS_MAX or not all(key for key, _ in extra):
         raise BadRequest(f"a call acts with at most {_EXTRAS_MAX} extras, and each has a key")
     # An `Attributes` is one permission: verb, API group, resource, namespace and name.
-    rights = [
+    permissions = [
         *(Attributes("impersonate", "", "groups", name=group) for group in groups),
         *(
             Attributes("impersonate", _GROUP, "userextras", name=value, subresource=key)
@@ -54,14 +54,14 @@ def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attribut
         ),
     ]
     if uid:
-        rights.append(Attributes("impersonate", _GROUP, "uids", name=uid))
+        permissions.append(Attributes("impersonate", _GROUP, "uids", name=uid))
     namespace, _, account = name.removeprefix(SERVICE_ACCOUNT_PREFIX).partition(":")
     # The validators return the problem with a name, and a false value if it is valid.
     if name.startswith(SERVICE_ACCOUNT_PREFIX) and not dns_label(namespace) and not dns_subdomain(account):
-        right = Attributes("impersonate", "", "serviceaccounts", namespace, account)
+        user_permission = Attributes("impersonate", "", "serviceaccounts", namespace, account)
         groups = groups or list(service_account_user(namespace, account).groups)
     else:
-        right = Attributes("impersonate", "", "users", name=name)
+        user_permission = Attributes("impersonate", "", "users", name=name)
     # As in Kubernetes, add the group system:unauthenticated or system:authenticated.
     groups.append(UNAUTHENTICATED if name == ANONYMOUS or UNAUTHENTICATED in groups else AUTHENTICATED)
-    return User(name, tuple(dict.fromkeys(groups)), uid, extra), (right, *rights)
+    return User(name, tuple(dict.fromkeys(groups)), uid, extra), (user_permission, *permissions)

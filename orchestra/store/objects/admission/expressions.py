@@ -5,7 +5,7 @@ evaluation first runs on the event loop with the cost budget QUICK_COST, which l
 and is repeated in a thread if it exceeds that.
 
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
-evaluation is aborted at each new check, and repeated once the decision is known.
+evaluation is aborted when it needs a decision that is not known yet, and is repeated once that is known.
 
 A "form" (class `Resource`) is a kind in one API version, such as Deployment in apps/v1. A webhook or policy
 may ask for another version than the client used. The parameter `form` is the version that it asks for, and
@@ -53,7 +53,7 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     Raises: ApiError if the objects cannot be converted.
     """
     texts = condition_texts(conditions)
-    # Get the snapshot's cache. `memoized` creates it with the given function at the first call.
+    # `memoized` calls `_new_program_cache` once for each snapshot, and afterwards returns the same cache.
     programs_by_texts = attributes.snapshot.memoized(_new_program_cache)
     if texts not in programs_by_texts:
         programs_by_texts[texts] = await compile_programs(texts)
@@ -148,14 +148,15 @@ class Expressions:
 
     async def _namespace(self) -> Json | None:
         attributes = self._attributes
-        # `form.stored` is the form's kind. A request about a Namespace has no `namespaceObject`.
+        # `form.stored` is the kind itself, without a version. A request about a Namespace has no
+        # `namespaceObject`.
         if attributes.form.stored is NAMESPACE:
             return None
-        stored = await attributes.namespace_object()
-        if stored is None:
+        namespace = await attributes.namespace_object()
+        if namespace is None:
             return None
         # This is the namespace as JSON, as the REST API serves it.
-        document = document_of(Resource(NAMESPACE), stored)
+        document = document_of(Resource(NAMESPACE), namespace)
         for field in _HIDDEN_NAMESPACE_FIELDS:
             document["metadata"].pop(field, None)
         return document

@@ -22,8 +22,8 @@ from orchestra.store.objects.options import WriteOptions
 # The size limit of the cache, counted in bytes of encoded objects, and the overhead counted for each entry.
 CACHE_BYTES: Final = 1 << 20
 _ENTRY_BYTES: Final = 400
-# A list of more than this many objects is read for each write, and is neither cached nor a precondition. Each
-# object would need a comparison, and a transaction may have only 128.
+# If `get_all` finds more objects than this, it neither caches them nor makes them a precondition. Each object
+# would need a comparison, and a transaction may have only 128.
 _COMPARED_MAX: Final = 16
 
 
@@ -75,8 +75,8 @@ class LookupCache:
             found: ObjectT = entry.objects[0]
             return found
         if request.dry_run:
-            # A dry run stores nothing, so an object that an earlier manifest of the same dry run defines is
-            # not in the store. Orchestra's client sends such "planned" objects along with the request.
+            # A dry run of several manifests stores none of them, so a Pod's new Namespace, for example, is
+            # missing. Orchestra's client sends such "planned" objects along with the request for the Pod.
             return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 

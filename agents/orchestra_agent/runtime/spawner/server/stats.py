@@ -24,13 +24,13 @@ def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups) -> dict[str,
     if cgroups.measures_usage:
         # `process.group` is the name of the container's cgroup. `process.pod` is its pod's uid, which also
         # names the pod's cgroup.
-        by_group = {process.id: list(cgroups.usage(process.group)) for process in running}
+        by_id = {process.id: list(cgroups.usage(process.group)) for process in running}
         for pod in {process.pod for process in running}:
-            by_group[pod] = list(cgroups.usage(pod))
-        return by_group
-    # Without cgroups, the spawner identifies a container's processes by a number that they all inherit, which
-    # it stores in the otherwise unused resource limit RLIMIT_LOCKS. `process.tag` is the container's unique
-    # number, and its "mark" is the form of that number that can be read back from the limit.
+            by_id[pod] = list(cgroups.usage(pod))
+        return by_id
+    # Without cgroups, the spawner identifies a container's processes by a "mark", a number that they all
+    # inherit in the otherwise unused resource limit RLIMIT_LOCKS. The mark is derived from `process.tag`, the
+    # container's unique number, which may itself be too large for a resource limit.
     containers = {process_tags.mark_of(process.tag): process.id for process in running}
     usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
     # A container with its own PID namespace has an idle "pause" process as PID 1, which is not counted.

@@ -37,10 +37,10 @@ _FINALIZERS_NAMED_MAX = 100
 _FAILURES_NAMED_MAX = 10
 # The controller waits before it deletes a namespace's content. `kubectl delete -f FILE` may delete the
 # namespace first and the objects in it next, and would report NotFound if the controller had been faster.
-# Kubernetes always waits 5 s. Orchestra waits until no object in the cluster has been deleted for _PAUSE_NS,
-# which suggests that such a command has finished, but no longer than _GRACE_NS.
-_PAUSE_NS = NS_PER_SECOND
-_GRACE_NS = 5 * NS_PER_SECOND
+# Kubernetes always waits 5 s. Orchestra waits until no object in the cluster has been deleted for
+# _QUIET_PERIOD_NS, which suggests that such a command has finished, but no longer than _WAIT_NS_MAX.
+_QUIET_PERIOD_NS = NS_PER_SECOND
+_WAIT_NS_MAX = 5 * NS_PER_SECOND
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ def content_deletion_start_ns(deleted_at_ns: int, last_deletion_ns: int) -> int:
 
     `last_deletion_ns` is the time of the last deletion of any object in the cluster.
     """
-    return min(max(deleted_at_ns, last_deletion_ns) + _PAUSE_NS, deleted_at_ns + _GRACE_NS)
+    return min(max(deleted_at_ns, last_deletion_ns) + _QUIET_PERIOD_NS, deleted_at_ns + _WAIT_NS_MAX)
 
 
 def plan(observed: NamespaceObserved) -> NamespacePlan:
@@ -87,14 +87,14 @@ def conditions(
     namespace: core.Namespace,
     remaining: Mapping[Any, Sequence[ApiObject]],
     now_ns: int,
-    undiscovered: Sequence[str] = (),
-    undeleted: Sequence[str] = (),
+    discovery_errors: Sequence[str] = (),
+    deletion_errors: Sequence[str] = (),
 ) -> list[core.NamespaceCondition]:
     """Returns the conditions that show what a deleted namespace is waiting for.
 
     `remaining` maps each kind to its objects that still exist after their deletion was requested.
-    `undiscovered` has the errors of aggregated API servers that failed to list their kinds, and `undeleted`
-    the errors of those that failed to delete their objects.
+    `discovery_errors` are from aggregated API servers that failed to list their kinds, and `deletion_errors`
+    from those that failed to delete their objects.
     """
     counts = sorted(
         f"{kind.plural}.{kind.group} has {len(each)} resource instances"
@@ -107,12 +107,12 @@ def conditions(
     finalizer_counts = [f"{name} in {count} resource instances" for name, count in sorted(finalizers.items())]
     # The (reason, message) of each condition type that reports a problem.
     problems = {}
-    if undiscovered:
-        failing = f"{len(undiscovered)} failing: {'; '.join(undiscovered[:_FAILURES_NAMED_MAX])}"
+    if discovery_errors:
+        failing = f"{len(discovery_errors)} failing: {'; '.join(discovery_errors[:_FAILURES_NAMED_MAX])}"
         message = f"Discovery failed for some groups, {failing}"
         problems["NamespaceDeletionDiscoveryFailure"] = "DiscoveryFailed", message
-    if undeleted:
-        failing = f"{len(undeleted)} remaining: {'; '.join(undeleted[:_FAILURES_NAMED_MAX])}"
+    if deletion_errors:
+        failing = f"{len(deletion_errors)} remaining: {'; '.join(deletion_errors[:_FAILURES_NAMED_MAX])}"
         message = f"Failed to delete all resource types, {failing}"
         problems["NamespaceDeletionContentFailure"] = "ContentDeletionFailed", message
     if counts:

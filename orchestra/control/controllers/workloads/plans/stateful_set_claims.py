@@ -40,32 +40,32 @@ def owners_of(
 
     `pod` is the pod with the claim's ordinal, if it exists. Owners other than the set and that pod are kept.
 
-    `is_waiting` means that the set handles its pods one by one (OrderedReady), and is held up by another,
-    unavailable pod. The set or the pod then does not become a new owner of an unowned claim, nor does the pod
-    replace the set as owner. So if the pod is evicted while a scale-down is held up, its claim survives.
+    `is_waiting` means that the set handles its pods one by one (OrderedReady), and has not got to this pod
+    because another is unavailable. An unowned claim then stays unowned, and the pod does not replace the set
+    as owner. So if the pod is evicted while a scale-down is held up, its claim survives.
     """
-    present = list(claim.metadata.ownerReferences)
+    current_owners = list(claim.metadata.ownerReferences)
     own, others = _split_owners(owner, claim)
     uids = {owner.metadata.uid, pod.metadata.uid} if pod is not None else {owner.metadata.uid}
     if any(each.uid not in uids for each in own):
         # It belongs to a set or a pod that is gone, so the garbage collector is about to act on it.
-        return present
+        return current_owners
     if any(each.controller for each in others):
         return others
     policy = owner.spec.persistentVolumeClaimRetentionPolicy
     # `split_ordinal` splits a name such as `data-db-2` into `data-db` and 2.
     is_scaled_away = split_ordinal(claim.metadata.name)[1] not in ordinals_of(owner)
-    is_reached = pod is not None and not is_waiting
-    pod_may_own = is_reached or any(each.kind == "Pod" for each in own)
+    has_handled_pod = pod is not None and not is_waiting
+    pod_may_own = has_handled_pod or any(each.kind == "Pod" for each in own)
     if pod is not None and pod_may_own and is_scaled_away and policy.whenScaled == "Delete":
         wanted = controller_reference(pod)
     # A claim that a scale-down has left without a pod and without an owner survives the set's deletion.
-    elif policy.whenDeleted == "Delete" and (is_reached or own):
+    elif policy.whenDeleted == "Delete" and (has_handled_pod or own):
         wanted = controller_reference(owner)
     else:
         return others
-    is_current = [(each.uid, each.controller) for each in own] == [(wanted.uid, True)]
-    return present if is_current else [*others, wanted]
+    is_unchanged = [(each.uid, each.controller) for each in own] == [(wanted.uid, True)]
+    return current_owners if is_unchanged else [*others, wanted]
 
 
 def has_other_controller(owner: apps.StatefulSet, claim: VolumeClaim) -> bool:
