@@ -17,7 +17,7 @@ _TERMINAL_CHECKS_SECONDS = (0, 0.1, 1, 5)
 def listen_for_hangups() -> asyncio.Event:
     """Returns an event that each SIGHUP sets.
 
-    The SIGHUP of a closed terminal still ends the process, unless it runs under nohup.
+    The SIGHUP of a closed terminal still ends the process, unless SIGHUP was ignored before, as under nohup.
     """
     loop = asyncio.get_running_loop()
     reload_requested = asyncio.Event()

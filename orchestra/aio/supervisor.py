@@ -19,10 +19,12 @@ from orchestra.base.records import dataclass
 
 log = get_logger("supervisor")
 
+# The first and the longest delay before a crashed task is restarted.
 RESTART_INITIAL_MS = 100
 RESTART_LIMIT_MS = 30_000
 # A crash after a run this long resets the back-off.
 HEALTHY_SECONDS = 60.0
+# How long `Supervisor.stop` waits for each cancelled task to end.
 STOP_SECONDS = 10.0
 
 

@@ -3,7 +3,7 @@
 `Memo` is bounded by bytes, and `RecursiveMemo` holds values that refer to each other.
 """
 
-# `threading` is slow to import, and short commands do not need it.
+# Importing `threading` instead would slow down the start of CLI commands.
 from _thread import RLock
 from collections.abc import Callable
 from typing import TypeVar

@@ -4,10 +4,10 @@ A master is a control plane server. The masters that have the flag elect a holde
 etcd-like store: the winner writes its name to a key, which is attached to an etcd-style lease. The holder
 need not be the leader (the master that runs the controllers), so a new leader does not move the address.
 
-No two machines have the address at once. After each renewal of the lease, the holder gives the address a
-lifetime in the kernel that ends before the lease can expire. So the kernel has removed the address from a
-killed, frozen or isolated master by the time that another master is elected. Before the first election, the
-masters check that no machine outside the cluster has the address.
+No two machines have the address at once. Linux removes an address whose lifetime (`valid_lft` in `ip addr`)
+has ended, and after each renewal of the lease the holder sets a lifetime that ends before the lease can
+expire. So a killed, frozen or isolated master has lost the address by the time that another is elected.
+A master that has not yet seen a holder first checks that no other machine on the network has the address.
 """
 
 import asyncio
@@ -81,7 +81,7 @@ class VirtualIp:
         self._key = KEY_PREFIX + str(address.ip).encode()
         self._candidate = candidate.encode()
         self._problem = problem
-        # Whether a master of this cluster is known to have held the address.
+        # Whether this process has seen any master, including itself, win the election.
         self._was_held = False
         # The last reason that was logged for why this master cannot hold the address.
         self._logged_reason = ""
@@ -128,8 +128,8 @@ class VirtualIp:
         # This is the running Ethernet interface whose subnet contains the address, if there is one.
         link = self._address.find_link()
         reason = "" if link else _NO_LINK
-        # Ask by ARP or NDP whether another machine has the address, but only before the first election. Later
-        # a probe would delay a failover, and a switch that caches ARP might answer for the failed holder.
+        # Ask by ARP or NDP whether another machine has the address. Skip that once a holder has been seen: a
+        # probe would delay a failover, and a switch that caches ARP might answer for the failed holder.
         if link and not self._was_held:
             # The owner is the MAC address of the machine that answers the probe, or "".
             owner = await self._address.find_other_owner(link)
@@ -208,9 +208,10 @@ class VirtualIp:
 
 def _close_connections(ip: IPv4Address | IPv6Address) -> None:
     """Shuts down the connections to an address. After it has moved, clients' watches would hang silently."""
-    # `tcp_connections` lists this process's connected sockets, and `own` is a socket's local address.
+    # `tcp_connections` lists only this process's sockets.
     for connection in tcp_connections():
-        if connection.own.ip == ip:
+        local_address = connection.own
+        if local_address.ip == ip:
             # An OSError means that the connection has ended by itself.
             with contextlib.suppress(OSError), duplicate(connection.descriptor) as connected:
                 # The descriptor's number may have been reused for another socket since it was listed.
@@ -219,9 +220,10 @@ def _close_connections(ip: IPv4Address | IPv6Address) -> None:
 
 
 def prepare_machine(settings: MasterSettings) -> None:
-    """Checks that this machine can have the addresses, before the store opens. Raises: OrchestraError.
+    """Checks the virtual IPs at startup, and removes any that a killed master has left on this machine.
 
-    It also removes an address that a killed master has left behind.
+    Raises: OrchestraError if the process lacks CAP_NET_ADMIN or CAP_NET_RAW, or if a virtual IP is one of the
+    machine's ordinary addresses or a broadcast address.
     """
     for text in settings.virtual_ips:
         LocalVirtualIp(ip_address(text)).prepare()

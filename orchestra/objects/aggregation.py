@@ -44,8 +44,8 @@ BUILT_IN_PRIORITIES: Final[Mapping[str, tuple[int, int]]] = {
 }
 # The group priority and the version priority of an API that a CustomResourceDefinition defines.
 CUSTOM_PRIORITIES: Final = 1000, 100
-# Unlike Kubernetes, Orchestra has a built-in metrics API, which is used unless a metrics-server is available.
-# It has no APIService, because helm would then refuse to install metrics-server, whose chart has this one.
+# Unlike in Kubernetes, the masters serve the metrics API themselves unless a metrics-server is available.
+# They create no APIService of this name, because helm would then refuse to install metrics-server's own.
 METRICS_API_SERVICE: Final = "v1beta1.metrics.k8s.io"
 # The common name of the client certificate with which a master calls aggregated servers.
 FRONT_PROXY_NAME: Final = "front-proxy-client"

@@ -40,7 +40,7 @@ def list_response(kind: Kind, items: Iterable[bytes], metadata: meta.ListMeta) -
     parts: list[bytes] = []
     tag = tag_of(kind)
     for item in items:
-        # This is the start of the envelope. Calling `envelopes.envelope` would copy each item once more.
+        # Only the envelope's tag and length are built here, so that the item is copied just once, by `join`.
         head = tag + varint(len(item))
         parts += (_FIELD_1_TAG, varint(len(head) + len(item)), head, item)
     encoded_metadata = metadata.SerializeToString()
@@ -59,6 +59,7 @@ def response_with_object(envelope: bytes, rest: Message) -> bytes:
 def watch_event(kind: Kind, event: ObjectEvent) -> bytes:
     """Returns one element of `api.WatchResponse.events`, with its tag. It is encoded once for all watches."""
     if (encoded := event.forms.get(_CACHE_KEY)) is None:
+        # `event.encoded()` returns the changed object as protobuf bytes.
         encoded = event.forms[_CACHE_KEY] = encode_event(kind, event.type, event.encoded())
     return encoded
 

@@ -2,8 +2,9 @@
 
 `routes.py` registers it for every stored kind. The store delivers events in batches. A batch without events
 only reports the revision that the watch has reached, which may be sent as a bookmark. A revision is a
-resourceVersion as a number. All watchers of a change share one `ObjectEvent`, whose dictionary `forms` caches
-the encoded event, so that it is encoded once for each format.
+resourceVersion as a number. All watchers of a change share one `ObjectEvent`. Its `value` is the object as
+stored, and `encoded()` returns those protobuf bytes with the resourceVersion set. Its dictionary `forms`
+caches the event in each response format, so that watchers with the same format share the work.
 
 `call.target.namespace` is the namespace in the URL, and `call.resource` is the resource and API version
 there. `call.resource.stored` describes the same kind in the version that the store uses.
@@ -157,6 +158,7 @@ class _EventSender:
                 elif self._has_bookmarks and loop.time() - last_bookmark_at >= _BOOKMARK_INTERVAL_SECONDS_MIN:
                     last_bookmark_at = loop.time()
                     await send([self._bookmark(batch.revision)])
+            # The watch has ended. `watch.revision` is how far it got, or 0 during the initial events.
             if self._has_bookmarks and watch.revision:
                 await send([self._bookmark(watch.revision)])
         except Unavailable:
@@ -216,8 +218,10 @@ class _EventSender:
         return forms[key]
 
     def _encode_event(self, event_type: str, encoded: bytes) -> bytes:
+        # The apiVersion, the kind and the protobuf class of the objects in the response.
+        object_type = self._renderer.type
         return formats.encode_watch_event(
-            self._format, event_type, self._renderer.type, self._renderer.convert(encoded)
+            self._format, event_type, object_type, self._renderer.convert(encoded)
         )
 
     def _encode_table(self, event_type: str, encoded: bytes) -> bytes:
@@ -239,7 +243,7 @@ class _EventSender:
 async def _write(request: HttpRequest, pieces: Iterable[bytes]) -> None:
     for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
         if count:
-            # Yields to the event loop if API responses have used up their time budget for this iteration.
+            # Lets other tasks run if responses have taken up too much of this event loop iteration.
             await yield_if_due(for_response=True)
         await request.write(chunk, WRITE_TIMEOUT_SECONDS)
 

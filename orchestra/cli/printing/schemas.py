@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, TypeAlias
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.codec.suggestions import nearest
+from orchestra.objects.codec.suggestions import nearest as most_similar
 
 # An OpenAPI schema as JSON. It may have the non-standard key "$name", with a type name such as "ObjectMeta",
 # which is then printed instead of "Object".
@@ -28,7 +28,7 @@ def explain_schema(
     for step in path:
         fields, _ = _fields(node, common_fields)
         if step not in fields:
-            suggestion = nearest(step, list(fields))
+            suggestion = most_similar(step, list(fields))
             raise OrchestraError(
                 f'field "{step}" does not exist' + (f', did you mean "{suggestion}"?' if suggestion else "")
             )

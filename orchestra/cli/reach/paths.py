@@ -91,13 +91,14 @@ class PathFinder:
         self, sources: Sequence[TrafficEndpoint], targets: Sequence[ConnectionTarget], version: int
     ) -> Iterator[Path]:
         """Yields the paths of one IP version, or of all for 0. Raises: OrchestraError for too many."""
-        # A node always reaches its own pods, so pods on these nodes are not equivalent to pods elsewhere.
-        peer_nodes = {
+        # These are the nodes that are a source, or whose node port or hostPort is used. A node always reaches
+        # its own pods, so pods on these nodes are not equivalent to pods elsewhere.
+        distinct_nodes = {
             end.node for end in (*sources, *(t.entry[0] for t in targets if t.entry)) if end.role is Role.NODE
         }
-        source_groups = _group_by(sources, lambda end: self._equivalence_key(end, peer_nodes))
+        source_groups = _group_by(sources, lambda end: self._equivalence_key(end, distinct_nodes))
         target_groups = _group_by(
-            targets, lambda t: (self._equivalence_key(t.end, peer_nodes), t.protocol, t.port, t.version)
+            targets, lambda t: (self._equivalence_key(t.end, distinct_nodes), t.protocol, t.port, t.version)
         )
         if len(source_groups) * len(target_groups) > PAIRS_MAX:
             raise OrchestraError(
@@ -152,7 +153,7 @@ class PathFinder:
         elif source.role is Role.NODE:
             yield from (
                 (sent, seen_source)
-                for seen_source in self._sources_seen_from_node(sent, is_translated=bool(target.service))
+                for seen_source in self._sources_seen_from_node(sent, via_service=bool(target.service))
             )
         else:
             # An external client. A Service may also receive it at another node, which replaces its address.
@@ -162,12 +163,9 @@ class PathFinder:
                 yield from ((sent, group[0]) for group in _group_by(others, self._equivalence_key))
 
     def _sources_seen_from_node(
-        self, sent: PolicyConnection, *, is_translated: bool
+        self, sent: PolicyConnection, *, via_service: bool
     ) -> Iterator[TrafficEndpoint]:
-        """Yields each source that a pod may see for a client in a node's network.
-
-        `is_translated` means that the client connects through a Service.
-        """
+        """Yields each source that a pod may see for a client with the role NODE."""
         source = sent.source
         pod = sent.destination
         node = self._nodes.get(source.node)
@@ -183,10 +181,10 @@ class PathFinder:
             # pods. With "VXLAN" (a tunnel) and "UserNamespace" (a rootless node), the source is the gateway
             # address. "Mixed" means that some routes use a tunnel and others are direct.
             routing = next((each.reason for each in node.status.conditions if each.type == POD_NETWORK), "")
-            is_tunnelled = is_translated or not address or routing in ("VXLAN", "UserNamespace")
-            if not is_tunnelled:
+            uses_gateway = via_service or not address or routing in ("VXLAN", "UserNamespace")
+            if not uses_gateway:
                 yield source
-            if is_tunnelled or routing == "Mixed":
+            if uses_gateway or routing == "Mixed":
                 yield self._gateway(source.node)
 
     def _gateway(self, node: str) -> TrafficEndpoint:

@@ -3,6 +3,8 @@
 It resembles `etcdctl member`. The masters (control plane servers) form one Raft group, of which each is a
 "member". A "learner" is a member that receives the log but does not vote. A member is `active` if the leader
 has heard from it recently, and only the leader sets that field.
+
+A `Session` is one run of the command, with its arguments, its output streams and its API client.
 """
 
 import asyncio
@@ -123,7 +125,7 @@ async def fetch_members_from(session: Session, address: str) -> api.MembersRespo
         async with Client(address, retry_seconds=0, credentials=session.credentials) as client:
             return await client.members(timeout=_MASTER_TIMEOUT_SECONDS)
     except Unauthorized:
-        # A master accepts a client without credentials only if both are on the same machine. The refusal
+        # This can happen if the CLI has no credentials and the master is on another machine. The refusal
         # still shows that this master is running, so it counts as an answer, with no members.
         return api.MembersResponse()
     except ApiError:
@@ -136,8 +138,8 @@ async def _add(session: Session) -> int:
     if len(session.arguments) != 1:
         raise UsageError("exactly one NAME, the new master's, is required")
     new = session.arguments[0]
-    # The check returns a message if the name is invalid.
-    if dns_subdomain(new):
+    name_error = dns_subdomain(new)
+    if name_error:
         raise UsageError(f'''a master's name takes lower case letters, digits, "-" and "."; got "{new}"''')
     if not options.peer_addresses:
         raise UsageError("--peer-addresses is required: the new master's HOST:PORT for the other masters")

@@ -40,7 +40,7 @@ class _PortMapping(NamedTuple):
 
 
 def _parse_port(text: str, word: str) -> int:
-    """Parses a port number. `word` is the whole argument, for the error message."""
+    """Parses a port number. `word` is the whole argument, such as `8080:80`, for the error message."""
     try:
         return parse_port_number(text)
     except UsageError as error:
@@ -100,8 +100,8 @@ async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitSt
     name = service.metadata.name
     try:
         async with asyncio.timeout(HOLD_SECONDS):
-            # `keep_awake` lists the Service's EndpointSlices, whose annotation tells whether it can sleep.
-            # If the user lacks permission, go on: forwarding to a pod that is already running may still work.
+            # `keep_awake` needs permission to list the Service's EndpointSlices. If the user lacks it, go on:
+            # forwarding to a pod that is already running may still work.
             with suppress(Forbidden):
                 await keep_awake(session.client, service.metadata.namespace, name, stack)
     except TimeoutError:

@@ -114,14 +114,14 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     """
     kind = kind_of(obj)
     metadata = obj.metadata
-    # Of the other kinds, only workloads with long-running pods are explained, such as Deployments.
+    # `keeps_pods_running` is true for workloads with long-running pods, such as Deployments.
     if kind not in (POD, JOB) and not keeps_pods_running(kind):
         return []
     try:
         live = cast("WorkloadObject | core.Pod", await client.get(kind, metadata.namespace, metadata.name))
         pods = await _pods(client, live)
-        waiting = {pod.metadata.name: unready_reason(pod) for pod in pods}
-        probes = await _probe_failures(client, obj.metadata.namespace) if any(waiting.values()) else {}
+        is_any_unready = any(unready_reason(pod) for pod in pods)
+        probes = await _probe_failures(client, obj.metadata.namespace) if is_any_unready else {}
     except OrchestraError:
         return []
     reasons = {pod.metadata.name: unready_reason(pod, probes.get(pod.metadata.uid, "")) for pod in pods}
@@ -134,7 +134,10 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
 
 
 async def _pods(client: "Client", obj: "WorkloadObject | core.Pod") -> Sequence[core.Pod]:
-    """Returns the pod itself, or a workload's pods; for a Deployment only those of the newest revision."""
+    """Returns the pod itself, or a workload's pods.
+
+    It leaves out a Job's succeeded pods, and the pods of a Deployment's older revisions.
+    """
     if isinstance(obj, core.Pod):
         return [obj]
     pods = await pods_of(client, obj)

@@ -90,7 +90,8 @@ async def watch_objects_until(
                     kind, namespace, labels=labels, fields=fields, bookmarks=True
                 ):
                     if event.obj is None:
-                        # A bookmark event: `objects` is now complete as of the bookmark's resourceVersion.
+                        # The client yields a bookmark after the existing objects, and after each later batch
+                        # of events. `objects` is then a consistent snapshot.
                         if enough(objects):
                             return
                         continue

@@ -29,7 +29,7 @@ DOCS = {
 class IPAddressStrategy(Strategy[networking.IPAddress]):
     """The strategy for IPAddresses. The name must be canonical, so that an address has only one store key."""
 
-    # Any name that fits into a URL path passes this check. `validate` then requires it to be an IP address.
+    # The generic check of names accepts any URL path segment. `validate` then requires an IP address.
     name_syntax = "path_segment"
     # The objects have no metadata.generation.
     has_generation = False

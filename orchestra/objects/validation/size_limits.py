@@ -2,8 +2,8 @@
 
 Controllers, the scheduler and caches process these items one by one whenever the object changes, and
 meanwhile block the event loop of the control plane server. Kubernetes has no such limits. Ours are several
-times higher than any known workload needs. A write that exceeds a limit is rejected with "Request entity too
-large". Objects below about 32 KiB are not checked.
+times higher than any known workload needs. The store's `check_size_limits` calls this module, but only for
+objects above about 32 KiB. It rejects a write that exceeds a limit with "Request entity too large".
 """
 
 from collections import Counter

@@ -112,13 +112,13 @@ class Progress:
         # The index of the last entry that the follower is known to have on disk: the paper's matchIndex.
         self.match = 0
         # The next three fields are copied from the follower's last heartbeat response.
-        # The index of the follower's last entry if that is only in its memory so far, or else 0. If the
+        # The index of the follower's last log entry while that is not yet on its disk, or else 0. If the
         # follower restarts, it loses such entries.
         self.received = 0
         # Whether the follower's disk is full, or hangs.
         self.stalled = False
         # Each Raft member is part of an API server. This is whether the follower's API server is still
-        # filling its caches, so that it could not start the controllers at once if it became the leader.
+        # filling its caches. When the leader chooses a successor, it prefers followers that are not cold.
         self.cold = False
         # The index of the next entry to send: the paper's nextIndex. In state REPLICATE it advances when
         # entries are sent, before they are acknowledged.
@@ -136,8 +136,8 @@ class Progress:
         # The commit index that the follower can learn from the last append message sent to it. It is
         # min(the leader's commit index, the last index that the message covers), as in the paper's Figure 2.
         self.commit_sent = 0
-        # The snapshot that is being sent. In state SNAPSHOT it is None until the application has provided
-        # the snapshot, by calling `RaftCore.offer_snapshot`.
+        # The snapshot that is being sent. In state SNAPSHOT it is None until the code that drives Raft has
+        # provided the snapshot, by calling `RaftCore.offer_snapshot`.
         self.outgoing_snapshot: OutgoingSnapshot | None = None
         # After a failed snapshot, no other is requested for this follower before this tick.
         self.snapshot_after_tick = 0

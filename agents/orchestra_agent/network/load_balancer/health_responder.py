@@ -26,7 +26,7 @@ class HealthResponse(NamedTuple):
 
 
 class HealthResponder:
-    """Serves the connections of any number of health check ports: at most 64, each for five seconds."""
+    """Serves any number of health check ports. It keeps at most 64 connections, each for up to 5 seconds."""
 
     def __init__(self) -> None:
         # An ordered set, with the oldest connection first.

@@ -4,8 +4,9 @@ A cloud's load balancer probes `/healthz` on the health port, 10256, to choose t
 The status port, 10249, is kube-proxy's loopback port for `/proxyMode`. `health_ports.py` listens on both.
 
 In ServiceHealth, `is_healthy` means that the node has received the Services and set up their forwarding.
-`failing_since` is the Unix time since which it is unhealthy, or None. `is_leaving` means that the node is
-about to be deleted. `mode` is "nftables" or "userspace". `ip_versions` has the node's IP families, 4 or 6.
+`failing_since` is the Unix time since which it is unhealthy, or None. `is_leaving` means that the Node has a
+deletionTimestamp or the taint ToBeDeletedByClusterAutoscaler. `mode` is "nftables" or "userspace".
+`ip_versions` has the node's IP families, 4 or 6.
 
 Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
 """

@@ -1,9 +1,9 @@
 """TLS for the API server's calls to webhooks and aggregated API servers.
 
-`pools.py`, which keeps the connections to these servers, calls it for each new one. A server with a caBundle
-is verified after the handshake by the rules of Go's crypto/x509, so that Orchestra accepts the same
-certificates as kube-apiserver. Without a caBundle, OpenSSL verifies it against the system's CAs. Neither
-happens if the server's `skips_verification` is set, which is the `insecureSkipTLSVerify` of an APIService.
+`pools.py` calls `TlsClient.secure` for each new connection to such a server. A server with a caBundle is
+verified after the handshake by the rules of Go's crypto/x509, so that Orchestra accepts the same certificates
+as kube-apiserver. Without a caBundle, OpenSSL verifies it against the system's CAs. Neither happens if the
+server's `skips_verification` is set, which is the `insecureSkipTLSVerify` of an APIService.
 """
 
 import asyncio

@@ -1,9 +1,10 @@
 """Let's Encrypt's rate limits, and the records in which the certificate controller persists its state.
 
 Source: https://letsencrypt.org/docs/rate-limits/. Each limit is a token bucket, as it is at the ACME server
-(the "authority"): it may be used up at once, and refills at a steady rate. ARI is the authority's way to
-suggest when to renew (RFC 9773). A "host" is a DNS name in a certificate. `plan.py` calls this module, which
-does no I/O, and `acme_state.py` stores the records. All times are Unix times, in seconds.
+(the "authority"): it may be used up at once, and refills at a steady rate. An "order" is an ACME request for
+one certificate, and a "host" is a DNS name in a certificate. ARI is the authority's way to suggest when to
+renew (RFC 9773). All times are Unix times, in seconds. `plan.py` calls this module, which does no I/O, and
+`acme_state.py` stores the records.
 """
 
 import hashlib
@@ -36,13 +37,13 @@ class StateRecord:
     - an unfinished order: "order/NAMESPACE/SECRET";
     - a certificate's renewal time: "renewal/ID", with the certificate's ID for ARI;
     - the owner of a host, which is the only namespace that may get certificates for it: "HOST";
-    - the owner of a wildcard host: "issued/*.DOMAIN". This record exists only once the wildcard has been
-      granted a certificate.
+    - the owning namespace of a wildcard host such as *.example.com: "issued/*.example.com". This record
+      exists only once the wildcard has been granted a certificate.
     """
 
     # When the record was written.
     since: int = 0
-    # Until when it must be kept.
+    # When the record expires, and may be deleted.
     keep: int = 0
     # Rate limit: the times at which tokens were taken, oldest first, at most `capacity` of them. The first
     # may be later than the real time of that use (see `charge`).
@@ -56,7 +57,8 @@ class StateRecord:
     is_demanded: bool = False
     # Wait: the error. Order: its URL. Owner of a host: the namespace.
     text: str = ""
-    # Order: its hosts. A host's wait: the DNS addresses that the host had when it failed.
+    # Order: its hosts. A host's wait: the IP addresses to which the host resolved when it failed. The wait
+    # may end early if the host resolves to a new address.
     names: tuple[str, ...] = ()
     # Order: the certificate's private key, encrypted with the public key of the ACME account.
     key: str = ""
@@ -148,7 +150,7 @@ def _public_suffixes() -> "PublicSuffixList":
     """Parses the copy of the Public Suffix List that the library ships. It never uses the network."""
     from publicsuffixlist import PublicSuffixList
 
-    # Encoding every rule as Punycode would take longer than all the rest, so the hosts are decoded instead.
+    # The list has Unicode rules. Converting them all to Punycode is slow, so hosts are converted to Unicode.
     return PublicSuffixList(accept_encoded_idn=False)
 
 
@@ -179,7 +181,7 @@ def domain_limits(hosts: Iterable[str]) -> list[RateLimit]:
 
 
 def free_at(records: Records, limit: RateLimit) -> int:
-    """Returns from when the limit allows one more use, or 0 if its bucket has never been empty."""
+    """Returns from when the limit allows one more use, or 0 if fewer than `capacity` uses are recorded."""
     uses = records.get(limit.key, EMPTY_RECORD).uses
     if len(uses) < limit.capacity:
         return 0
@@ -187,7 +189,7 @@ def free_at(records: Records, limit: RateLimit) -> int:
     full_at = 0
     for use in uses:
         full_at = max(full_at, use) + limit.refill_seconds
-    # The bucket has its first token when only `capacity - 1` refills remain. The result is one second later.
+    # The bucket has its first token when only `capacity - 1` refills remain. Add one second as a margin.
     return full_at - (limit.capacity - 1) * limit.refill_seconds + 1
 
 

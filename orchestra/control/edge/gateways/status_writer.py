@@ -2,11 +2,12 @@
 
 It writes the statuses of GatewayClasses, Gateways and routes (objects such as HTTPRoutes), maintains a
 Service for each Gateway, and creates the GatewayClass `orchestra`. It works from plans, which are the routing
-rules and conditions that the `Planner` has computed for each object, and from the nodes' reports.
+rules and conditions that the `Planner` has computed for each object.
 
 Nodes run an HTTP proxy. A *front* is one listening port of that proxy, like a frontend in HAProxy. A Gateway
 gets a front of its own for each port in `spec.listeners` (`plan.fronts`). The Gateway's Service, called a
-"front Service", forwards traffic to these fronts.
+"front Service", forwards traffic to these fronts. Each node reports which fronts its proxy serves, and which
+routing rules the proxy has refused.
 
 The `Edge` holds the state that the HTTP routing controllers share on the leader (the master that runs the
 controllers). Its `table` has the merged routing rules, and its `proxies` has the nodes' reports.
@@ -99,7 +100,10 @@ def _service_metadata(gateway: ParsedResource) -> meta.ObjectMeta:
 
 
 class GatewayStatusReconciler:
-    """Reconciles GatewayClasses, Gateways and routes. `caches` has an informer for each installed kind."""
+    """Reconciles GatewayClasses, Gateways and routes.
+
+    `caches` has an informer for each of these kinds whose CustomResourceDefinition is installed.
+    """
 
     def __init__(
         self,
@@ -109,7 +113,7 @@ class GatewayStatusReconciler:
         queue: WorkQueue[ResourceRef],
     ) -> None:
         self.queue = queue
-        # The controller's workers start only when these caches are synced.
+        # The informers of Services, EndpointSlices and ServiceCIDRs. Reconciling starts once they are synced.
         self.informers = edge.front_services.informers
         self._edge = edge
         self._planner = planner
@@ -121,7 +125,10 @@ class GatewayStatusReconciler:
         return []
 
     async def reconcile(self, key: ResourceRef) -> ReconcileResult:
-        """Writes what differs from an object's plan. If the plan is outdated, the planner queues it again."""
+        """Writes what differs from an object's plan.
+
+        An object whose plan still has to be recomputed is skipped. The planner queues it again afterwards.
+        """
         cache = self._caches.get(key.kind)
         if cache is None or self._planner.is_outdated(key):
             return DONE
@@ -182,8 +189,9 @@ class GatewayStatusReconciler:
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
+        # `is_known` is false while a ready node's report on the front is missing but not yet overdue, as
+        # after a change of leader. A Gateway that is already Programmed keeps its status meanwhile.
         have_nodes_reported = all(each.is_known for each in front_statuses.values())
-        # After a change of leader, a Gateway keeps its status until the nodes have reported.
         if have_nodes_reported or not statuses.is_programmed(_status(obj), obj.metadata.generation):
             # The Gateway's addresses, and the Programmed conditions.
             programmed = programmed_status(
@@ -197,8 +205,9 @@ class GatewayStatusReconciler:
             )
         delays_ns = [_RETRY_NS] if isinstance(service, str) and service else []
         # No watch event shows that a certificate has expired, so a timer is needed.
-        if (change := next_certificate_change(plan, now_ns // NS_PER_SECOND)) is not None:
-            delays_ns.append(change * NS_PER_SECOND - now_ns)
+        certificate_change_at = next_certificate_change(plan, now_ns // NS_PER_SECOND)
+        if certificate_change_at is not None:
+            delays_ns.append(certificate_change_at * NS_PER_SECOND - now_ns)
         return ReconcileResult(requeue_after_ns=min(delays_ns, default=None), cooldown_ns=_COOLDOWN_NS)
 
     def _is_orphaned(self, key: ResourceRef, obj: custom.CustomObject) -> bool:

@@ -83,6 +83,7 @@ def _validate_file_key_ref(
     errors: FieldErrors, file: core.FileKeySelector, path: str, volumes: Mapping[str, str]
 ) -> None:
     errors.require_fields(path, file, "volumeName", "path", "key")
+    # `local_path` returns an error message for a path that is absolute or has a ".." component.
     is_outside_volume = bool(names.local_path(file.path))
     if is_outside_volume:
         errors.invalid(f"{path}.path", file.path, "must be a path inside the volume")

@@ -1,9 +1,9 @@
 """Reads and writes a master's key file, with its own private key and the keys that all masters share.
 
 A master is a control plane server. The shared keys sign certificates and ServiceAccount tokens, and encrypt
-Secrets. The file is a SHA-256 digest followed by a `MasterKeys` message. The key file that accompanies a
-backup has the same format. A master has no key file if its cluster runs without authentication and
-authorization. All functions do blocking I/O.
+Secrets. The file is a SHA-256 digest followed by the `MasterKeys` message that it covers. A master has no key
+file if its cluster runs without authentication and authorization. A backup of the cluster has its keys in a
+separate file of the same format. All functions do blocking I/O.
 """
 
 import hashlib

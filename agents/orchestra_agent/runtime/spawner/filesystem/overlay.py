@@ -51,7 +51,7 @@ def make_upper(directory: str) -> None:
 def remove_upper(directory: str) -> None:
     """Removes `directory` and everything in it. It is for layers that no container has written to."""
     for folder, folders, files in os.walk(directory, topdown=False):
-        # The real subdirectories are gone by now, but os.walk also lists links to directories there.
+        # The real subdirectories are gone by now, but `folders` also has the symlinks to directories.
         for name in (*files, *(name for name in folders if os.path.islink(f"{folder}/{name}"))):
             os.unlink(f"{folder}/{name}")
         os.rmdir(folder)
@@ -60,8 +60,9 @@ def remove_upper(directory: str) -> None:
 def mount_overlay(target: str, lower: list[str], upper: str, options: str, name: str = "orchestra") -> None:
     """Mounts an overlay of the directories `lower`, the highest first, with a writable layer on top.
 
-    `upper` is a directory that `make_upper` has created, so overlayfs' upperdir is `{upper}/upper`. `name` is
-    the source that /proc/mounts shows. Raises: OSError.
+    `upper` is a directory that `make_upper` has created, so overlayfs' upperdir is `{upper}/upper`. `options`
+    has further mount options, separated by commas. `name` is the source that /proc/mounts shows.
+    Raises: OSError.
     """
     # The directories go to the kernel by descriptor, because a comma or colon in a path would end the option,
     # and because all options together must fit into one memory page.

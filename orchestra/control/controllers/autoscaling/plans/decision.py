@@ -87,7 +87,7 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     # Removes the condition that an earlier decision may have set while the target had no replicas.
     report.drop(reason=_DISABLED)
     serving = (pod.metadata.uid for pod in observed.pods if pod.status.phase == "Running" and is_ready(pod))
-    # The history records since when each pod has been serving.
+    # The history records when each pod was serving, which `propose` needs to interpret the measurements.
     history = history.with_serving(serving, observed.now_ns)
     if current > spec.maxReplicas:
         return AutoscalerPlan(
@@ -183,16 +183,18 @@ def _plan_from_metrics(
         now_ns,
         current=current,
         wanted=wanted,
-        # The highest proposal if each pod with a brief measurement is counted as using no CPU. Scale-ups are
-        # limited relative to this, so that repeated spikes do not each add replicas.
+        # The highest proposal if each pod with a brief measurement is counted as using no CPU. The scale-up
+        # policies start from recent values of this, so that repeated spikes do not each add replicas.
         sustained=max(each.sustained for each in proposals.values()),
-        # The highest proposal if each metric with any brief measurement is left out entirely.
+        # The highest proposal of the metrics without any brief measurement. The scale-down stabilization
+        # window limits the effect of spikes, and a proposal up to this number does not count as a spike.
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
         # A scale-down stops at this number. It allows one extra replica for each pod whose measurement is
         # unreliable, for example because it is brief.
         floor=max(each.floor for each in proposals.values()),
-        # Whether the measurements may understate the load. `has_latecomers` means that the proposal ignores
-        # the usage of some new pods, which took over traffic while the older pods were being measured.
+        # Whether the measurements may understate the load. If so, a drop in `wanted` does not restart the
+        # scale-up stabilization window. `has_latecomers` means that the proposal ignores the usage of some
+        # new pods, which took over traffic while the older pods were being measured.
         may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
     # `able_to_scale` and `scaling_limited` are the reason and the message for those two conditions.
