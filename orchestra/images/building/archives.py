@@ -192,8 +192,8 @@ async def _read_layout(files: dict[str, Path]) -> list[NamedImage]:
         # Some tools put a whole reference into this annotation, and others only a tag.
         ref = each.annotations.get(_REF, "")
         name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
-        # `load_tree` follows the descriptor to everything that it refers to, and returns None if a part is
-        # missing.
+        # `load_tree` follows the descriptor to everything that it refers to. It leaves out incomplete
+        # images, and returns None if no image is complete.
         image = await load_tree(each, manifest=read_manifest, blob=lambda blob: files.get(_blob_name(blob)))
         if image is None:
             raise FormatError(f"it lacks parts of {name or each.digest!r:.300}")
