@@ -35,6 +35,7 @@ class FailoverGuard:
     def __init__(self, guard: AccessGuard, contact: GroupContact) -> None:
         self._guard = guard
         self._contact = contact
+        # The tasks that serve the open watches of clients that can fail over.
         self._watches: set[asyncio.Task[Any]] = set()
         # The callbacks in `on_loss` run at the moment when this master becomes cut off.
         contact.on_loss.append(self._end_watches)
@@ -69,12 +70,11 @@ class FailoverGuard:
         return replace(method, handler=handle)
 
     def _tracking_handler(self, method: Method) -> Callable[[Any, Context], Awaitable[Any]]:
-        """Returns a handler that records the watches of clients that could fail over."""
+        """Returns a handler that adds a watch to `_watches` while it runs, if its client can fail over."""
 
         async def handle(request: Any, context: Context) -> Any:
             if HAS_OTHER_MASTERS not in context.invocation_metadata():
                 return await method.handler(request, context)
-            # This keeps the call's task in `_watches` until the block ends.
             with TrackedCall(self._watches):
                 return await method.handler(request, context)
 

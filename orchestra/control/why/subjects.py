@@ -1,9 +1,9 @@
 """Collects the pods whose scheduling `orchestra why` simulates, to explain whether they can get a node.
 
-`query.py` calls it for a pod or a workload. The result is a *subject* (`SchedulingSubject`): the object in
-question (`source`) with its pods, sorted into `placed` (on a node), `waiting` (for a node), and `outdated`
-(of an older template, to be replaced by a rollout). The pods that the workload's controller has yet to create
-are built here as *drafts*, and count as waiting.
+For a pod or a workload, `query.py` builds a *subject* (`SchedulingSubject`) here: the object in question
+(`source`) with its pods, sorted into `placed` (on a node), `waiting` (for a node), and `outdated` (of an
+older template, to be replaced by a rollout). The pods that the workload's controller has yet to create are
+built in memory as *drafts*, and count as waiting.
 
 A subject also describes how its pods are replaced:
 - `rolls` is whether a change of the pod template starts a rolling update.
@@ -91,7 +91,7 @@ class SubjectBuilder:
             )
         # Either all pods of a subject use claims or none does, so it is enough to check the first.
         if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
-            # The simulation later gets this same object from the reader, with the claims added below.
+            # The reader caches `storage`, so the simulation will see the claims that are added to it below.
             storage = await self._reader.read_storage(obj.metadata.namespace)
             if kind_of(subject.source) is kinds.STATEFUL_SET:
                 stateful_set = cast("apps.StatefulSet", subject.source)
@@ -105,6 +105,7 @@ class SubjectBuilder:
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
 
     async def _is_autoscaled(self, subject: SchedulingSubject) -> bool:
+        """Whether an autoscaler sets the replicas. If so, the answer does not suggest scaling by hand."""
         kind = kind_of(subject.source)
         metadata = subject.source.metadata
         if not kind.scalable or not subject.waiting:
@@ -140,6 +141,7 @@ class SubjectBuilder:
             return await self._of_stateful_set(obj)
         if kind is kinds.DAEMON_SET:
             return await self._of_daemon_set(obj)
+        # A CronJob is represented by the Job that it would create.
         owner = jobs.job_from(obj, obj.metadata.name) if kind is kinds.CRON_JOB else obj
         wanted = _parallel_pods(owner) if isinstance(owner, batch.Job) else owner.spec.replicas
         return await self._add_replicas(SchedulingSubject(obj), owner, wanted)
@@ -183,12 +185,14 @@ class SubjectBuilder:
 
     async def _of_deployment(self, obj: apps.Deployment) -> SchedulingSubject:
         sets = owned_replica_sets(obj, await self._reader.stored(kinds.REPLICA_SET, obj.metadata.namespace))
-        # `new` is the ReplicaSet with the current template. If there is none yet, it is built in memory.
+        # `new` is the ReplicaSet with the current template. If there is none yet, it is built in memory, with
+        # a made-up uid that no existing pod has as its owner.
         new = deployment_revisions.find_new(obj, sets)
         if new is None:
             new = deployment_revisions.new_set(obj, replicas=0)
             new.metadata.uid = f"new/{kinds.name_of(new)}"
         old = await self._owned_pods([each for each in sets if each is not new], obj.metadata.namespace)
+        # The strategy Recreate deletes all old pods at once.
         unavailable = (
             deployment_scaling.max_unavailable(obj)
             if deployment_scaling.is_rolling(obj)
@@ -278,7 +282,7 @@ class SubjectBuilder:
         return await self._add_drafts(subject, drafts)
 
     async def _add_drafts(self, subject: SchedulingSubject, drafts: Sequence[core.Pod]) -> SchedulingSubject:
-        """Adds drafts to the waiting pods. Admission runs only for the first, and is copied to the others."""
+        """Adds drafts to the waiting pods. Only the first goes through admission; all reuse that result."""
         if not drafts:
             return subject
         # `refusal` is the reason why admission rejects the pod, or "".

@@ -1,4 +1,4 @@
-"""Encodes and parses the `content` field of a CustomObject, the protobuf message of all custom resources.
+"""Encodes and parses the field `content` of CustomObject, the protobuf type that holds any custom resource.
 
 The content is the JSON of all top-level fields except apiVersion, kind and metadata. The encoding is
 canonical: equal values have equal bytes. So objects can be compared with `==`, and a response can include the

@@ -42,7 +42,7 @@ def _nested_path(schema: Schema, key: str) -> str | None:
     level: list[tuple[str, Schema]] = [("", schema)]
     for _ in range(DEPTH_MAX):
         level = [
-            (f"{prefix}{_step(field)}.", field.schema)
+            (f"{prefix}{_path_segment(field)}.", field.schema)
             for prefix, parent in level
             for field in parent
             if field.schema is not None and field.name != "status"
@@ -53,5 +53,5 @@ def _nested_path(schema: Schema, key: str) -> str | None:
     return None
 
 
-def _step(field: Field) -> str:
+def _path_segment(field: Field) -> str:
     return f"{field.name}[]" if field.is_list or field.is_map else field.name

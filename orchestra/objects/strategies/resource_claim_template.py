@@ -1,4 +1,4 @@
-"""The API strategy for ResourceClaimTemplate: its rules for writes, and how it is printed.
+"""The API strategy for ResourceClaimTemplate: its defaults and its validation.
 
 A ResourceClaimTemplate describes the ResourceClaim to create for each pod that refers to it. The base class
 in `strategy.py` documents each attribute and hook of a strategy.
@@ -33,7 +33,8 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
         from orchestra.objects.validation.metadata import validate_template_metadata
 
         # A violation in `errors.lenient` is an error in the Kubernetes REST API, but only a warning in
-        # Orchestra's own gRPC API. That keeps clients of release 0.4.0 working, which did not check this.
+        # Orchestra's own gRPC API. Release 0.4.0 accepted invalid metadata here, and its clients must keep
+        # working.
         validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 

@@ -24,8 +24,8 @@ from orchestra.security.pki.keys import load_private
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, GuestProtocol
 
-# The tokens' issuer, and also an audience of the cluster's API. It is the only audience that the earlier
-# release, Orchestra 0.4.0, accepts. CLUSTER_TLS_NAME is a fixed DNS name in every master's TLS certificate.
+# This URL is both the tokens' issuer (`iss`) and an audience (`aud`) of the cluster's API. Masters of release
+# 0.4.0 accept no other audience. CLUSTER_TLS_NAME is a fixed DNS name in every master's TLS certificate.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. The first is kubeadm's default, which programs that were
 # written for Kubernetes expect.
@@ -89,9 +89,9 @@ def sign(claims: Claims, private_key: bytes) -> str:
     # This does not use joserfc, whose checks take longer than the signing: a master signs a token for each
     # pod that starts.
     # Source: RFC 7515 §7.1, RFC 7518 §3.4.
-    signed = _header(claims.key) + b"." + _base64url(json.dumps(content).encode())
-    r, s = decode_dss_signature(load_private(private_key).sign(signed, ec.ECDSA(hashes.SHA256())))
-    return (signed + b"." + _base64url(r.to_bytes(32) + s.to_bytes(32))).decode()
+    signing_input = _header(claims.key) + b"." + _base64url(json.dumps(content).encode())
+    r, s = decode_dss_signature(load_private(private_key).sign(signing_input, ec.ECDSA(hashes.SHA256())))
+    return (signing_input + b"." + _base64url(r.to_bytes(32) + s.to_bytes(32))).decode()
 
 
 @lru_cache(maxsize=8)

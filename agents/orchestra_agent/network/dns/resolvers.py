@@ -20,8 +20,8 @@ from orchestra_agent.pod_model.spec.etc_files import parse_resolv_conf
 
 log = get_logger("agent.dns")
 
-# A resolver is demoted if another resolver that was asked later answers first. It is then asked last for this
-# long.
+# For this long, a *demoted* resolver is asked after the others. A resolver is demoted when another one, which
+# was asked later, answers before it.
 _DEMOTED_S: Final = 30
 
 
@@ -41,7 +41,8 @@ class Resolvers:
         self._resolvers: dict[Resolver, float] = {}
         # The machine's search domains. Pods inherit them, and append them to the names that they look up.
         self.search_domains: list[Name] = []
-        # How many replies the resolvers have sent, including error replies.
+        # How many replies the resolvers have sent, including errors. `forwarder.py` compares two readings to
+        # tell whether any resolver still responds.
         self.reply_count = 0
 
     def reload(self) -> bool:

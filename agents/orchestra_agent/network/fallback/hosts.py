@@ -1,8 +1,8 @@
 """Formats the names of Services as lines of a pod's /etc/hosts.
 
-Orchestra uses that file in place of cluster DNS for pods that share the machine's network, for example on a
-node that cannot give pods their own IPs. `services.py` collects the entries, and `hosts_files.py` writes the
-files. This module does no I/O.
+Orchestra uses that file in place of cluster DNS for pods in the machine's network namespace, if cluster IPs
+do not work there. On a node that cannot give pods their own IPs, that is every pod, even without
+`hostNetwork`. `services.py` collects the entries, and `hosts_files.py` writes the files.
 """
 
 import re
@@ -54,7 +54,7 @@ def with_service_names(text: str, names: Iterable[HostsEntry], namespace: str, d
 
     The file is rewritten in place while programs may be reading it in chunks, and they could miss a line that
     moves. So every unchanged line stays at its byte offset: a removed line is overwritten with as many
-    newlines as it had characters. A later call fills such gaps with new lines.
+    newlines as it had characters. A later call puts added lines into such gaps.
     """
     head, _, old_section = text.partition(_HEADING)
     # Names that appear above the heading (the pod's host name and hostAliases) are not given to Services.

@@ -82,7 +82,7 @@ class Announcer:
         self._addresses: dict[ServiceKey, set[bytes]] = {}
         # The inverse: maps each address to its Services, and each Service to whether this node can serve it.
         # The node stands for election only if it can serve all Services of an address.
-        self._owners: dict[bytes, dict[ServiceKey, bool]] = {}
+        self._services_of: dict[bytes, dict[ServiceKey, bool]] = {}
         # Maps each address to its link, which then has a speaker, or to the reason why it has no link.
         self._links: dict[bytes, Link | str] = {}
         self._speakers: dict[Link, Speaker] = {}
@@ -108,7 +108,7 @@ class Announcer:
                 for address in self._read_services(health) | self._read_interfaces():
                     self._assign_link(address)
                 await self._sync_speakers()
-                # This listens on the health check node ports (`health.ports`), at the node's address.
+                # This makes the health check node ports listen at the node's current address.
                 await health.sync(self._address())
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_RETRY_S if health.ports else None):
@@ -150,9 +150,9 @@ class Announcer:
             health.set(key, service)
             for address in self._addresses.pop(key, ()):
                 touched.add(address)
-                del self._owners[address][key]
-                if not self._owners[address]:
-                    del self._owners[address]
+                del self._services_of[address][key]
+                if not self._services_of[address]:
+                    del self._services_of[address]
             if service is None:
                 continue
             if addresses := set(announced_addresses(service, self._pool)):
@@ -161,12 +161,12 @@ class Announcer:
                 # With externalTrafficPolicy Local, a node is a candidate only if it has a usable endpoint.
                 candidate = self._can_serve and is_candidate(service, self._catalog.slices(key), self._node)
                 for address in addresses:
-                    self._owners.setdefault(address, {})[key] = candidate
+                    self._services_of.setdefault(address, {})[key] = candidate
         return touched
 
     def _read_interfaces(self) -> set[bytes]:
         """Reads the machine's interfaces if that is due. Returns the addresses to assign again."""
-        if not self._owners:
+        if not self._services_of:
             self._stop_watching()
             return set()
         if self._watch is None:
@@ -179,7 +179,7 @@ class Announcer:
         self._read_due = False
         before, self._interfaces = self._interfaces, Interfaces.read()
         failed, self._failed = self._failed, {}
-        return set(self._owners) if failed or before != self._interfaces else set()
+        return set(self._services_of) if failed or before != self._interfaces else set()
 
     def _notified(self, message: bytes) -> None:
         # This machine may also be a master, and have the virtual IP of the API (as with kube-vip). The master
@@ -212,7 +212,7 @@ class Announcer:
             # `known` means that a Service has the address, and `wanted` that this node stands for election.
             # `set` takes effect at the speaker's next `commit`.
             self._speakers[before].set(address, known=False, wanted=False)
-        if address not in self._owners:
+        if address not in self._services_of:
             return
         link_or_reason = self._interfaces.link_for(address)
         if isinstance(link_or_reason, Link):
@@ -222,7 +222,7 @@ class Announcer:
         self._links[address] = link_or_reason
         if isinstance(link_or_reason, Link):
             self._speakers[link_or_reason].set(
-                address, known=True, wanted=all(self._owners[address].values())
+                address, known=True, wanted=all(self._services_of[address].values())
             )
         elif link_or_reason != before:
             message = f"node {self._node} cannot announce {ip_address(address)}: {link_or_reason}"
@@ -283,7 +283,7 @@ class Announcer:
             self._record_for_address(address, "Warning", "NotAnnounced", message)
 
     def _record_for_address(self, address: bytes, event_type: str, reason: str, message: str) -> None:
-        for key in self._owners.get(address, ()):
+        for key in self._services_of.get(address, ()):
             self._record_for_service(key, event_type, reason, message)
 
     def _report_health_port(self, key: ServiceKey, port: int, why: str) -> None:
@@ -301,5 +301,5 @@ class Announcer:
     def _record_for_service(self, key: ServiceKey, event_type: str, reason: str, message: str) -> None:
         if (service := self._catalog.service(key)) is not None:
             log.info(message, service="/".join(key))
-            # `RecordEvent` is the data of an Event. Pods use it too, which is why it has a `container`.
+            # `container` applies only to Events about pods.
             self._record(service, RecordEvent(event_type, reason, message, container=""))

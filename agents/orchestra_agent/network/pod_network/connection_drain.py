@@ -24,8 +24,8 @@ _STATES: Final = sum(1 << state for state in (_ESTABLISHED, _SYN_RECV, _CLOSE_WA
 # The attribute that contains struct tcp_info, and the position of tcpi_data_segs_out in that struct.
 _INET_DIAG_INFO: Final = 2
 _DATA_SEGMENTS_SENT: Final = slice(156, 160)
-# The size of struct inet_diag_msg, and positions in it. Byte 1 is the state. The ports and addresses of both
-# peers identify a connection.
+# The size of struct inet_diag_msg, and the byte ranges of its fields. Byte 1 is the TCP state. A connection's
+# id consists of the ports and addresses of both peers.
 _MESSAGE_BYTES: Final = 72
 _LOCAL_PORT = slice(4, 6)
 _CONNECTION_ID = slice(4, 40)

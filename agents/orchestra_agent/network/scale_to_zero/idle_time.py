@@ -38,8 +38,8 @@ class WatchedService(NamedTuple):
     endpoint_ips: Collection[str]
 
 
-# An agent that does not run as root keeps the node's nftables rules in a separate network namespace. The
-# decorator runs the function in that namespace, if there is one.
+# An agent that is not root has its pod network, and these nftables rules, in a separate network namespace.
+# The decorator then runs the function in that namespace.
 @netns.in_pod_network
 def idle_ms(table: str, services: Mapping[str, WatchedService]) -> dict[str, int]:
     """Returns for how long each Service has had no connection. `table` names the node's nftables table."""
@@ -57,16 +57,16 @@ def idle_ms(table: str, services: Mapping[str, WatchedService]) -> dict[str, int
 def _ms_since_last_use(
     kernel: Netlink, table: str, families: Collection[int], services: Mapping[str, WatchedService]
 ) -> dict[str, int]:
-    ages_ms = {}
+    age_ms_by_key = {}
     for family in families:
         for element in nftables.dump_set_elements(kernel, family, table, USED_SET):
             left_ms = int.from_bytes(element.get(_NFTA_SET_ELEM_EXPIRATION, b""), "big")
             key = decode_attributes(element[_NFTA_SET_ELEM_KEY])[_NFTA_DATA_VALUE]
             # USED_SECONDS is the full timeout of an element.
-            ages_ms[key] = max(0, USED_SECONDS * 1000 - left_ms)
+            age_ms_by_key[key] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
         # A frontend that has not been added to the set yet gets an idle time of 0.
-        name: min(ages_ms.get(_element_key(each), 0) for each in watched.frontends)
+        name: min(age_ms_by_key.get(_element_key(each), 0) for each in watched.frontends)
         for name, watched in services.items()
     }
 

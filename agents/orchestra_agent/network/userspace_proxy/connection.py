@@ -5,7 +5,7 @@ client, and the socket to the endpoint (the backend). The *balancer* chooses amo
 of a Service, which are in its `route.addresses`.
 
 Unlike Kubernetes, Orchestra can stop all pods of an idle Service ("scale to zero"), and start them again when
-a client connects. Until a pod listens, the balancer's *gate* makes new connections wait.
+a client connects. Until a pod listens, new connections wait at the balancer's *gate*, which "holds" them.
 
 This uses asyncio's transports rather than streams: bytes go from one socket's callback into the other
 socket's buffer, and a full buffer pauses reading on the other side.
@@ -93,7 +93,7 @@ class ProxySide(asyncio.Protocol):
         self._paused_until_join = False
 
     def read_again(self) -> None:
-        """Undoes the `pause_reading` of `gate.hold`, unless this side waits for `join` or is at EOF."""
+        """Resumes reading, which the gate has paused, unless this side waits for `join` or is at EOF."""
         if self.transport is not None and not self._paused_until_join and not self.at_eof:
             self.transport.resume_reading()
 
@@ -185,7 +185,7 @@ class ProxiedConnection:
         self._task: asyncio.Task[None] | None = None
         # The side that last received data, or None if neither has since the last call of `is_idle`.
         self.sender: ProxySide | None = None
-        # The value of `sender` as `is_idle` last saw it, ignoring None. It survives the reset of `sender`.
+        # The last value of `sender` other than None, as of the last call of `is_idle`.
         self._last_sender: ProxySide | None = None
 
     def accepted(self) -> None:
@@ -203,12 +203,12 @@ class ProxiedConnection:
         """Tries endpoints until one accepts. Resets the client's connection if none does in time."""
         loop = asyncio.get_running_loop()
         accepted_at = loop.time()
-        # The timeouts count from here. It is moved forward after a wait for a Service that was scaled to
-        # zero.
+        # The timeouts count from here. It is reset after a wait for a Service that was scaled to zero.
         started_at = accepted_at
         max_wait_s = _WAIT_FOR_ENDPOINT_S
         peer = transport.get_extra_info("peername")
-        client = str(peer[0]) if peer else ""
+        # The balancer needs the client's IP address for session affinity.
+        client_ip = str(peer[0]) if peer else ""
         tried: set[Address] = set()
         while not transport.is_closing():
             gate = self._balancer.gate
@@ -229,13 +229,13 @@ class ProxiedConnection:
             if now > started_at + _TOTAL_TIMEOUT_S:
                 transport.abort()
                 return
-            address = self._balancer.choose(client, tried, now, self._proxy.unhealthy)
+            address = self._balancer.choose(client_ip, tried, now, self._proxy.unhealthy)
             if address is None:
                 # There is no endpoint, or none accepts. A restarting program may accept again without any
                 # change to the EndpointSlices, so all endpoints are retried after a pause.
-                # `may_be_asleep` is true after a restart of the agent, until the control plane confirms the
-                # endpoints that the agent has saved on disk. The Service may have been scaled to zero since,
-                # so the timeouts are restarted until the client has waited for HOLD_SECONDS.
+                # After a restart of the agent, `may_be_asleep` is true while it knows the Service only from
+                # its own disk. The Service may since have been scaled to zero, and then needs longer to get
+                # an endpoint. So the client may wait for up to HOLD_SECONDS before the timeouts begin.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
@@ -256,7 +256,8 @@ class ProxiedConnection:
     async def _dial(self, address: Address, timeout_s: float) -> _Backend | None:
         """Connects to an endpoint. Returns None if it refuses, does not accept in time, or is removed."""
         backend = _Backend(self)
-        # Counted before it is open, so that many clients at once do not all choose the same endpoint.
+        # The balancer counts the connection before it is open, so that clients that arrive at once do not all
+        # get the same endpoint. `_release` undoes this.
         self._balancer.connecting(address)
         self._unanswered = address
         try:

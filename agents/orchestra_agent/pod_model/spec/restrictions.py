@@ -4,8 +4,8 @@ In the node agent (Orchestra's kubelet), `pods/containers/runner.py` calls this 
 and records the ignored settings as Warning Events.
 
 Before it starts a pod, the agent checks in `admission.py` whether the pod needs an unsupported feature, and
-may reject it. Ephemeral containers are added later, so this module checks them itself. A pod that an older
-version of the agent has accepted keeps running after an upgrade, and only gets the warnings.
+may reject it. Ephemeral containers are added later, so this module checks them itself. A pod that is already
+running when the agent is upgraded is not rejected, and only gets the warnings.
 
 In this module, `isolation` is NAMESPACES if containers get Linux namespaces; otherwise they are plain
 processes, for which nothing can be mounted. `unsupported` tells, for each security feature, why the node does

@@ -11,9 +11,9 @@ Kubernetes Events. `PodState` is that machine's state: the pod is in a `Stage`, 
 `Phase`. A container's `plan` has the settings from its spec, and its `image` is the one that it started with.
 
 Orchestra can run a container without an image, on the node's own files. A node that cannot use Linux
-namespaces has to do so, and `why_no_images` then gives the reason. The one exception is a "pushed folder": an
-image that `orchestra push` has made of a user's directory, and uploaded to the registry of the masters (the
-control plane servers). Such a node can use it, because it has only /app and takes all else from the node.
+namespaces cannot use ordinary images, and `why_no_images` then gives the reason. It can still use a "pushed
+folder": an image that `orchestra push` has made of a user's directory, and uploaded to the registry of the
+masters (the control plane servers). Such an image has only /app, and all other files come from the node.
 """
 
 import asyncio
@@ -157,8 +157,8 @@ class PodImages:
             except ImageFailure as error:
                 if self._context.why_no_images and _may_run_without_image(container, error):
                     return ContainerImages()
-                state = self._state.container(container.name)
-                has_failed_before = state is not None and state.pull_backoff_ns
+                container_state = self._state.container(container.name)
+                has_failed_before = container_state is not None and container_state.pull_backoff_ns
                 if error.reason == PULL_ERROR and has_failed_before:
                     report.record_backoff()
                 raise ImageFailure(f'Failed to pull image "{reference}": {error}', error.reason) from None
@@ -166,16 +166,15 @@ class PodImages:
                 if report.timer is not None:
                     report.timer.cancel()
             if self._context.why_no_images and not is_pushed_folder(fetched[volume]):
-                # This is an ordinary image, left in the store from a time when the node could run such
-                # images.
+                # This ordinary image is left in the store from a time when the node could use it.
                 images.release(holder)
                 return ContainerImages()
             report.record_success(fetched[volume])
-        ids = tuple((volume, image.id) for volume, image in fetched.items())
+        image_ids = tuple((volume, image.id) for volume, image in fetched.items())
         own_image = fetched.pop("", None)
         # 0 means that the image does not decide the stop signal.
         signal = stop_signal(container, own_image.config) if own_image is not None else 0
-        self._send(events.ImagesReady(container.name, run, container.image, ids, signal))
+        self._send(events.ImagesReady(container.name, run, container.image, image_ids, signal))
         # `flatten` returns one directory in which all layers of an image are merged.
         volumes = {name: await images.flatten(image) for name, image in fetched.items()}
         if own_image is None:

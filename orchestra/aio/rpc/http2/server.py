@@ -130,13 +130,13 @@ class Http2Server:
     def divert(self, callback: Callable[[asyncio.BaseTransport, bytes], bool]) -> None:
         """Offers each new connection and its first bytes to a callback, before serving it.
 
-        A server with several processes uses this to spread the load: the callback passes the socket to
-        another process, which calls `adopt`. If the callback returns True, this server drops the connection.
+        A server with several processes uses this to spread the load. The callback returns True if it has
+        passed the socket to another process, which calls `adopt`. This server then closes its own copy.
         """
         self._acceptor.divert = callback
 
     async def adopt(self, connected: socket.socket, first: bytes) -> None:
-        """Serves a connection from which another process has read the first bytes. Raises: OSError."""
+        """Serves a connection from which another process has read the bytes `first`. Raises: OSError."""
         make_pending = partial(PendingConnection, self._acceptor, first)
         await asyncio.get_running_loop().connect_accepted_socket(make_pending, connected)
 

@@ -27,7 +27,7 @@ async def use_service(
     `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)` once a pod is ready. If the
     Service does not use scale-to-zero, it yields that at once.
 
-    Raises: Unavailable when this master stops leading, which sets `use.closed`.
+    Raises: Unavailable when this master stops being the leader that runs the controllers (`use.closed`).
     """
     changed = asyncio.Event()
 

@@ -82,9 +82,10 @@ class PodSelectorIndex:
         """Registers a selector in the namespace of `key`. `handler` is called when a matching pod changes."""
         # `exact()` has the labels for which the selector requires one specific value.
         tags = _tags(key[0], tuple(selector.exact().items()))
+        label_tags = tags[1:]
         # Any one of the required labels would do, since a matching group has them all. The least used one
         # keeps the index's entries short. A selector without such labels is indexed under its namespace.
-        tag = min(tags[1:] or tags, key=lambda each: len(self._selections_by_tag.get(each, ())))
+        tag = min(label_tags or tags, key=lambda each: len(self._selections_by_tag.get(each, ())))
         selection = _Selection(key, selector, handler, tag)
         self._selections_by_tag.setdefault(tag, {})[selection] = None
         for group in self._candidate_groups(tags):

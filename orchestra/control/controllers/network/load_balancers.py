@@ -163,6 +163,7 @@ class LoadBalancersReconciler:
         return "an IPAddress object" if self._ip_addresses.get(namespace="", name=text) is not None else ""
 
     def _is_requested(self, address: Address) -> bool:
+        """Whether a Service has the address as its loadBalancerIP. `plan` then does not count it as free."""
         return bool(self._services.by_index(_BY_REQUESTED_ADDRESS, str(address)))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -174,6 +175,7 @@ class LoadBalancersReconciler:
         if service is None or not needs_pool_address(service) or not service.spec.ipFamilies:
             return DONE
         if not self._spans or has_foreign_ingress(service, [*self._spans, *self._former_spans]):
+            # There is no pool, or another controller has assigned the Service's address.
             self._set_pending_reason(service, "" if service.status.loadBalancer.ingress else _NO_POOL)
             return DONE
         pool = PoolObserved(

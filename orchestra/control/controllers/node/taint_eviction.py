@@ -3,8 +3,8 @@
 A node is *lost* while its agent (the node daemon, like the kubelet) is disconnected. When many nodes are lost
 together, updating the status of all their pods would take too long. Orchestra then puts these nodes into an
 in-memory set, `CutOffNodes`, and the EndpointSlice controller treats all pods of such a *cut off* node as not
-ready. For a cut off node, this controller records one Event instead of one for each evicted pod. It sets the
-Ready condition to False only on the pods that it does not delete.
+ready. For a cut off node, this controller records one Event instead of one for each evicted pod. It also sets
+Ready to False on those of the node's pods that it does not delete.
 
 The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes. It also computes
 each node's `NodePlan`: the pods to `evict` now, the pods to mark as `unready`, and the node's new Ready
@@ -76,7 +76,7 @@ class EvictionsReconciler:
         return []
 
     async def reconcile(self, key: str) -> ReconcileResult:
-        """Evicts a node's pods that are due. If the node is cut off, then marks the others as not ready."""
+        """Evicts a node's pods that are due. On a cut off node, it also marks the other pods as not ready."""
         await self._writes.wait_until_cached(key, *self.informers)
         if (planned := self._plan(key)) is None:
             return DONE
@@ -105,7 +105,7 @@ class EvictionsReconciler:
             )
             await run_in_batches([partial(self.make_unready, self._writes, pod) for pod in staying])
         # The node is reconciled again at the earlier of two times: after a fixed delay if pods were kept for
-        # a webhook, and at the monotonic time that the plan asks for, if any. DONE asks for no repetition.
+        # a webhook, and at `plan.requeue_at_ns`, if that is set. DONE means "do not requeue".
         return earliest_requeue(
             ReconcileResult(_WEBHOOK_POD_RECHECK_NS) if kept_uids else DONE,
             requeue_at(plan.requeue_at_ns, self._clock.monotonic_ns()),

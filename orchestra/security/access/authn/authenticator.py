@@ -82,7 +82,7 @@ class Authenticator:
     """Authenticates callers.
 
     Before `attach`, it recognizes only masters and local callers. That is needed because masters must connect
-    to each other before the store can open. Without `trusts_local`, local callers need credentials too.
+    to each other before the store can open. If `trusts_local` is false, local callers need credentials too.
     """
 
     def __init__(self, keys: MasterKeys, *, trusts_local: bool) -> None:
@@ -92,7 +92,7 @@ class Authenticator:
         self._attached: tuple[CredentialCache, CachingAuthorizer] | None = None
 
     def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
-        """Connects the `caches`, once the store is open."""
+        """Sets `caches` once the store is open, so that users, nodes and tokens can be authenticated."""
         self._attached = credential_cache, authorizer
 
     @property
@@ -148,11 +148,11 @@ class Authenticator:
             return
         when = f"{datetime.fromtimestamp(identity.expires_seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
         name = identity.user.name
-        # Only the users of join tokens lack the group system:authenticated.
+        # Only a caller with a join token lacks the group system:authenticated.
         if AUTHENTICATED not in identity.user.groups:
             raise Unauthorized(f"the join token {identity.credential} expired at {when}: {_NEW_TOKEN}")
-        own = self._credential_cache.by_id.get(identity.credential)
-        if own is not None and own.HasField("session"):
+        credential = self._credential_cache.by_id.get(identity.credential)
+        if credential is not None and credential.HasField("session"):
             raise Unauthorized(f"the session ended at {when}: run `orchestra dashboard` for a new one")
         command = f"user create {name}" if identity.credential else f"create token {name.rpartition(':')[2]}"
         raise Unauthorized(

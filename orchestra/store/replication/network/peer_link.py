@@ -1,9 +1,9 @@
 """The outgoing connection from one Raft member to another, in Orchestra's replacement for etcd.
 
-A link is a bounded queue of messages and a stream of the gRPC method `Peers.Talk`, which it reopens when it
-breaks. `grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side. Each member
-is a master, one of the cluster's control plane servers. An "incarnation" is a random id for one run of a
-member's process, by which the transport detects two processes that have the same member id.
+A link has a bounded queue of messages, and sends them on a stream of the gRPC method `Peers.Talk`. It reopens
+a broken stream. `grpc_transport.py` has one PeerLink for each peer, and `server.py` is the receiving side.
+Each member is a master, one of the cluster's control plane servers. An "incarnation" is a random id for one
+run of a member's process, by which the transport detects two processes that have the same member id.
 
 A `TlsFor` returns the TLS settings for an address, or None for plain text. A master may start without a
 certificate and get one later, so a link may have to switch to TLS. The transport then calls `tls_changed`.
@@ -32,7 +32,7 @@ from orchestra.store.replication.network.messages import PeerMessage, Propose
 log = get_logger("peers")
 
 TALK: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Talk"
-# The keys of the gRPC metadata, beginning with the cluster's id, the caller's member id and the receiver's.
+# The keys of the gRPC metadata. These three carry the ids of the cluster, of the caller and of the receiver.
 CLUSTER_KEY: Final = "orchestra-cluster"
 FROM_KEY: Final = "orchestra-from"
 TO_KEY: Final = "orchestra-to"
@@ -166,10 +166,11 @@ class PeerLink:
         self._wake_sender.set()
 
     def report_on_time(self, term: int) -> None:
-        """Tells the BusyNotifier that the event loop is not stalled, so the notifier need not send anything.
+        """Tells the BusyNotifier that the event loop is running. It is called at each heartbeat interval.
 
-        `term` is the current Raft term if either this member or the peer is the leader. Otherwise it is 0,
-        which keeps the notifier silent even during a stall, because two followers exchange no heartbeats.
+        If a call is overdue, the notifier tells the peer that this member is alive. `term` is the current
+        Raft term if either this member or the peer is the leader. Otherwise it is 0, which turns the notifier
+        off, because two followers exchange no heartbeats.
         """
         if self._busy_notifier is None and term:
             self._busy_notifier = BusyNotifier(lambda: self._endpoint if self._open else None, self._metadata)
