@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 # Page size when list() reads all pages.
 PAGE_ITEMS = 500
-# How often list() starts over because the list's revision was compacted before the last page.
+# The most attempts of one list() call. It starts over if the list's revision is compacted between two pages.
 LIST_ATTEMPTS = 3
 
 _PATCH_TYPES = {
@@ -54,10 +54,10 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     It switches to another address when a master cannot be reached. Returned objects are not shared, so the
     caller may modify them. A failed call raises ApiError; `timeout` is the call's deadline in seconds.
 
-    target, credentials: by default from the environment, ~/.orchestra/config.yaml or the pod's
-    ServiceAccount.
+    target, credentials: by default they come from the environment, from ~/.orchestra/config.yaml or, inside a
+        pod, from its ServiceAccount.
     deadline_seconds: the deadline of calls without a `timeout`. By default it is 10 seconds for a read, and
-    40 for a write, which may wait for an admission webhook.
+        40 for a write, which may wait for an admission webhook.
     retry_seconds: how long a call retries while no master can be reached, before it raises Unavailable.
     field_manager: the name that `metadata.managedFields` records for this client's writes.
     on_warning: is called with each warning of the server. By default warnings are logged.
@@ -256,7 +256,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        # This returns the object unchanged. If it is a CRD, its name is also recorded in `_definitions`.
+        # A patched CRD is recorded in `_definitions`. The object is returned unchanged.
         return self._remember_if_definition(from_envelope(answer, kind), dry_run)
 
     async def delete(
@@ -360,8 +360,8 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     ) -> LogStream:
         """Streams a container's log: `async for data in client.logs("default", "web-1", follow=True)`.
 
-        container: may be left out if the pod has only one. previous: the log of the run before the last
-        restart.
+        container: may be left out if the pod has only one.
+        previous: streams the log of the run before the last restart.
         """
         options = api.LogOptions(
             container=container,

@@ -44,8 +44,8 @@ class WatchEvent(Generic[ObjectT_co]):
     """One event of a watch.
 
     obj: the object. For DELETED it is the last state, and for BOOKMARK it is None.
-    revision: the revision from which a new watch can resume. It is 0 while the watch is sending its initial
-        ADDED events for the objects that already exist.
+    revision: the revision from which a new watch can resume. It is 0 in the initial ADDED events for the
+        objects that already exist, because a watch cannot resume in the middle of those.
     """
 
     type: EventType

@@ -31,8 +31,11 @@ class BuildWorkspace:
         return self.scratch / str(next(self._numbers))
 
     def cache_path(self, kind: str, key: object) -> Path:
-        """Returns the path of a key's entry in the cache, and marks the entry as used if it exists."""
-        # The digest has the form `sha256:HEX`, and HEX is the entry's name.
+        """Returns the path of a key's entry in the cache, and marks the entry as used if it exists.
+
+        The entry is named after the SHA-256 of the key's repr, which must be the same in every build.
+        """
+        # The digest has the form `sha256:HEX`.
         path = self._cache / kind / digest_of(ascii(key).encode()).partition(":")[2]
         with contextlib.suppress(FileNotFoundError):
             os.utime(path)

@@ -41,7 +41,7 @@ _UNIT_NS = {
 _DURATION_PART = lazy_pattern(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
 _EVERY = lazy_pattern(rf"@every ([-+]?)(0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
 _ZONE = lazy_pattern(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
-_LENGTH_MAX = 512
+_SCHEDULE_CHARS_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
 # This time is in the year 8307. It keeps the search for a match within the years that datetime knows.
 _SECONDS_MAX = 200_000_000_000
@@ -55,9 +55,9 @@ class Schedule:
 
     A schedule with neither fields nor an interval never fires.
 
-    A fixed time of day fires once a day, also when the clock changes: right after the change if the clock
-    skips that time, and at the first occurrence if the clock repeats it. With `*` for the minute or the hour,
-    the schedule fires whenever the clock shows a matching time.
+    A fixed time of day, such as 02:30, fires exactly once even on a day when the clock changes: right after
+    the change if the clock skips that time, and at the first occurrence if the clock repeats it. With `*` for
+    the minute or the hour, the schedule fires whenever the clock shows a matching time.
     """
 
     # The five fields in cronsim's syntax, separated by spaces.
@@ -140,8 +140,8 @@ def parse_schedule(text: str, zone: str = "") -> Schedule:
 
     Raises: ValueError with a message for the user.
     """
-    if len(text) > _LENGTH_MAX:
-        raise ValueError(f"must be no more than {_LENGTH_MAX} characters")
+    if len(text) > _SCHEDULE_CHARS_MAX:
+        raise ValueError(f"must be no more than {_SCHEDULE_CHARS_MAX} characters")
     text = " ".join(text.split())
     time_zone = parse_zone(zone) if zone else UTC
     if text.startswith("@every"):

@@ -16,10 +16,10 @@ LOST_MASTER: Final = "orchestra-lost"
 # follower should relay the call, because the agent's own network path to the leader may be broken.
 WANTS_RELAY: Final = "orchestra-wants-relay"
 # In a `Session` call: asks a follower to relay the call instead of redirecting it. In a large cluster, this
-# spreads the agents' TLS connections over all masters. The follower passes this key on to the leader.
+# spreads the agents' TLS connections over all masters.
 RELAY_VIA_FOLLOWER: Final = "orchestra-held"
-# A key with its value, sent by a client that knows other masters. A master that cannot serve the call now
-# then fails it at once, instead of waiting.
+# A (key, value) pair. A client sends it if it could retry the call at another master. A master that cannot
+# serve the call now then fails it at once, instead of waiting.
 HAS_OTHER_MASTERS: Final = ("orchestra-has-others", "true")
 # In a call that a master forwards to the leader: that master's name. Such a call is not forwarded again.
 FORWARDED_BY: Final = "orchestra-forwarded-by"

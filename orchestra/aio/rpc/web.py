@@ -64,9 +64,8 @@ class CannotUpgrade(ValueError):
 class HttpRequest:
     """One request, with methods to stream its body and its response.
 
-    HTTP/1.1 and HTTP/2 each have a subclass.
-
-    The handler's task is cancelled when the client cancels the request or disconnects.
+    HTTP/1.1 and HTTP/2 each have a subclass. The handler's task is cancelled when the client cancels the
+    request or disconnects.
     """
 
     __slots__ = ("has_begun", "headers", "method", "origin", "target")
@@ -129,7 +128,7 @@ class HttpRequest:
 
         Set `is_bulk` if large amounts of data, such as files, will be transferred. It has three effects:
 
-        - Larger messages are accepted.
+        - The size limit for a received message is higher.
         - The client's Close frame is answered only when the handler calls `close`, not at once.
         - `close` waits up to LINGER_SECONDS for a slow client to read the remaining data.
         """

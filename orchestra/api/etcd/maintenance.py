@@ -80,6 +80,7 @@ class MaintenanceService:
         response = pb.StatusResponse(
             header=self._headers.at_current_revision(),
             version=VERSION,
+            # `state_bytes` is the approximate size of the member's data on disk.
             dbSize=status.state_bytes,
             dbSizeInUse=status.state_bytes,
             leader=status.leader,
@@ -99,7 +100,7 @@ class MaintenanceService:
         return pb.DefragmentResponse()
 
     async def hash(self, request: pb.HashRequest) -> pb.HashResponse:
-        hashed = await self._compute_hash(0)
+        hashed = await self._compute_hash(revision=0)
         return pb.HashResponse(header=self._headers.at_revision(hashed.hash_revision), hash=hashed.hash)
 
     async def hash_kv(self, request: pb.HashKVRequest) -> pb.HashKVResponse:

@@ -108,8 +108,8 @@ class RequestTarget(NamedTuple):
 
 def parse_target(method: str, target: str) -> RequestTarget:
     """Parses an HTTP method and a request target (the path with its query). Raises: BadRequest."""
-    path, _, text = target.partition("?")
-    query = _cached_query(text) if len(text) <= _CACHED_CHARS_MAX else Query(text)
+    path, _, raw_query = target.partition("?")
+    query = _cached_query(raw_query) if len(raw_query) <= _CACHED_CHARS_MAX else Query(raw_query)
     parts = path.split("/")
     # `index` advances through the segments of /api/VERSION/... or /apis/GROUP/VERSION/..., to the resource.
     root = parts[1] if len(parts) > 3 and not parts[0] else ""

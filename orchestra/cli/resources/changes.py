@@ -1,8 +1,8 @@
 """Prints what a command has changed, such as `deployment.apps/web scaled`, and interprets --dry-run and -o.
 
-Every verb (a subcommand, such as `orchestra scale`) that writes objects creates one ChangePrinter, reports
-each change to it, and calls `finish`. The `Session` has the command's parsed flags (`options`), the server
-and namespace to use (`settings`), its client, and its output.
+Every subcommand that writes objects, such as `orchestra scale`, creates one ChangePrinter, reports each
+change to it, and calls `finish`. The `Session` has the command's parsed flags (`options`), the server and
+namespace to use (`settings`), its client, and its output.
 """
 
 from orchestra.base.errors import UsageError
@@ -43,7 +43,7 @@ class ChangePrinter:
 
     @property
     def is_client_dry_run(self) -> bool:
-        """Whether --dry-run=client is set, so that the verb must not send the change."""
+        """Whether --dry-run=client is set, so that the command must not send the change."""
         return self._dry_run == "client"
 
     @property
@@ -54,7 +54,7 @@ class ChangePrinter:
     async def create(self, obj: ApiObject) -> None:
         """Creates an object that was built from flags, and prints the change.
 
-        With --dry-run=client it only prints.
+        With --dry-run=client, nothing is sent to the server.
         """
         settings = self._session.settings
         # With --dry-run=client, the printed object has a namespace only if the flag -n was given.

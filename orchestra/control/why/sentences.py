@@ -31,22 +31,24 @@ def describe_nearest_node(answer: SchedulingExplanation) -> str:
 
 def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: str) -> tuple[str, list[str]]:
     """Returns the description of the advised changes and of their effect, and the commands that make them."""
+    subject = answer.subject
     # `manual_steps` is a note on what the user must edit by hand, or "".
-    commands, manual_steps = commands_of(answer.subject, advice.changes, namespace)
+    commands, manual_steps = commands_of(subject, advice.changes, namespace)
     outcome = advice.outcome
-    replicas = answer.subject.replicas
+    replicas = subject.replicas
     if replicas == 1:
         effect = f"the pod fits on {outcome.placements[0].node}"
     elif outcome.stuck is None:
         # `stuck` would be the first pod that gets no node.
         effect = "every pod has a node"
     else:
-        effect = f"{outcome.placed} of {replicas} pods have a node"
-    subject = answer.subject
+        placed_count = outcome.placed
+        effect = f"{placed_count} of {replicas} pods have a node"
     uses_rolling_updates = subject.rolls
     # These are the scheduled pods of the current pod template, and the pods of older templates.
     has_pods = bool(subject.placed or subject.outdated)
-    changes_pod_template = any(each.edit for each in advice.changes)
+    # A change's `edit` is a function that modifies the pods' spec, or None.
+    changes_pod_template = any(change.edit for change in advice.changes)
     if uses_rolling_updates and has_pods and changes_pod_template:
         # The simulation has allowed for the old pods, which occupy their nodes until they are replaced.
         effect += ", also during the rollout"

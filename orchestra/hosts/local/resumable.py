@@ -49,7 +49,7 @@ class ResumableCluster(LocalCluster):
     _is_resumed = False
 
     async def start(self) -> None:
-        """Starts all processes. In a resumed cluster they are already running, and are only watched."""
+        """Starts all processes. A resumed cluster only monitors them, to restart those that exit."""
         if self._is_resumed:
             for member in self.members():
                 self._start_watching(member)
@@ -74,6 +74,7 @@ class ResumableCluster(LocalCluster):
         assert self._block is not None
         return ClusterState(
             data_dir=str(self.data_dir),
+            # `_given_dir` is the constructor's argument `data_dir`.
             is_temporary=self._given_dir is None,
             keeps_volumes=self._keeps_volumes,
             servers=self.servers,

@@ -29,7 +29,7 @@ WORK_PER_COST: Final = 2
 class CostBudget:
     """The cost and work that several evaluations may spend in total.
 
-    Once either has run out, `Program.evaluate` sets `cost_left` to -1.
+    `Program.evaluate` sets `cost_left` to -1 when either runs out, so callers need to check only that field.
     """
 
     __slots__ = ("cost_left", "patterns", "work_left")

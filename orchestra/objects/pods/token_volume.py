@@ -25,7 +25,7 @@ PREFIX: Final = "kube-api-access-"
 # The ConfigMap with the cluster's CA certificates.
 ROOT_CA: Final = "kube-root-ca.crt"
 _GENERATED_NAME: Final = lazy_pattern(PREFIX + "[a-z0-9]{5}")
-# It has the length of a generated name, so that it can replace one in an encoded message.
+# Replaces a generated name in `encode_for_cache`. Both must be equally long, since protobuf encodes lengths.
 _FIXED_NAME: Final = f"{PREFIX}00000".encode()
 
 
@@ -37,9 +37,9 @@ def _default_source() -> core.VolumeSource:
     token.path = service_account_files.TOKEN
     # The same value as in Kubernetes' ServiceAccount admission plugin.
     token.expirationSeconds = 3607
-    authorities = sources.add().configMap
-    authorities.localObjectReference.name = ROOT_CA
-    authorities.items.add(key=service_account_files.CA_FILE, path=service_account_files.CA_FILE)
+    root_ca = sources.add().configMap
+    root_ca.localObjectReference.name = ROOT_CA
+    root_ca.items.add(key=service_account_files.CA_FILE, path=service_account_files.CA_FILE)
     namespace = sources.add().downwardAPI.items.add(path=service_account_files.NAMESPACE).fieldRef
     namespace.apiVersion = "v1"
     namespace.fieldPath = "metadata.namespace"

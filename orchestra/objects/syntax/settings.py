@@ -15,7 +15,7 @@ from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_errors import explain_without_text
 from orchestra.objects.syntax.yaml_reader import without_harmless_tabs
 
-# The tag of a null node, for callers of `compose`.
+# The `tag` of a node that `compose` returns for a null value, as in `key:` or `key: null`.
 NULL = "tag:yaml.org,2002:null"
 
 

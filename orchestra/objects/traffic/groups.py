@@ -66,7 +66,7 @@ class _Group:
         return PolicyUpdate(("group", self.id), b"\x12" + varint(len(body)) + body)
 
     def selects(self, endpoint: TrafficEndpoint) -> bool:
-        """Whether the group has the endpoint's `role` (pod, proxy or DNS server) and selects its labels."""
+        """Whether the group selects both the endpoint's `role` (pod, proxy or DNS server) and its labels."""
         return endpoint.role in self.definition.roles and self.definition.scope.pods.matches(endpoint.labels)
 
     def members_at(self, address: str, endpoint: TrafficEndpoint) -> list[bytes]:
@@ -87,10 +87,10 @@ class _Group:
                 return []
         return [
             wire.Group(
-                members=[wire.Member(address=address, protocol=name[0], port=port)]
+                members=[wire.Member(address=address, protocol=protocol, port=port)]
             ).SerializeToString()
-            for name, port in endpoint.ports.items()
-            if name in named_ports
+            for (protocol, port_name), port in endpoint.ports.items()
+            if (protocol, port_name) in named_ports
         ]
 
 
@@ -238,7 +238,7 @@ class GroupTracker:
             yield
 
     def owner_of(self, address: str) -> TrafficEndpoint | None:
-        """Returns the endpoint that owns an IP address, or None. Of several pods, it is the newest."""
+        """Returns the endpoint that owns an IP address, or None. If several pods list it, the newest does."""
         return address_owner(self._claimants.get(address, {}).values())
 
     def _memberships(
@@ -266,6 +266,6 @@ class GroupTracker:
 
 
 def _namespace_selector(group: _Group) -> Selector | None:
-    """Returns a group's namespace selector, or None if the group is for one named namespace or for all."""
+    """Returns a group's namespace selector, or None if the group covers one named namespace, or all."""
     where = group.definition.scope.namespaces
     return None if isinstance(where, str) or where.everything else where

@@ -26,7 +26,7 @@ class SavedVolume(NamedTuple):
 
 
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:
-    """Returns a volume's entry for a backup, or None if the volume is left out.
+    """Returns the SavedVolume under which a backup includes a volume, or None if the volume is left out.
 
     It is left out if Orchestra does not store its data. It is also left out if it is marked for erasure:
     a user has deleted the volume or its claim, and the reclaim policy is Delete.

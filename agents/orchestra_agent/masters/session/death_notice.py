@@ -70,7 +70,7 @@ class DeathNoticeUpdater:
         self.stays_open = False
 
     async def run(self) -> None:
-        """Updates the notice when another master accepts the agent. Never returns.
+        """Updates the notice whenever another master accepts the agent. It runs until it is cancelled.
 
         Raises: RuntimeLost if the spawner has ended.
         """

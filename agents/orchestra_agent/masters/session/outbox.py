@@ -55,6 +55,7 @@ class AgentOutbox:
         # The newest encoded report of the node's HTTP proxy for Ingresses. Every new stream sends it again.
         self._proxy: bytes | None = None
         self._proxy_sent = False
+        # The CPU and memory usage of pods, for autoscalers.
         self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
         # NAMESPACE/NAME of the Services whose workloads should be scaled up from zero.
         self._services_to_wake: set[str] = set()
@@ -89,6 +90,7 @@ class AgentOutbox:
         if not self._receipt:
             return []
         register.receipt = self._receipt
+        # This count includes the pods whose reports are removed below.
         register.pod_count = len(register.pods)
         covered: list[wire.PodReport] = []
         others: list[wire.PodReport] = []
@@ -171,8 +173,8 @@ class AgentOutbox:
     def announce_shutdown(self, seconds: float, critical_seconds: float) -> None:
         """Tells the master that the machine is shutting down, and how much time its pods have to stop.
 
-        The message is repeated on every later stream. If the leader runs on this machine, it shuts down too,
-        and the next leader must also be told.
+        The last `critical_seconds` of the `seconds` are reserved for critical pods. The message is repeated
+        on every later stream: a leader on this machine shuts down too, and the next leader must be told.
         """
         self._shutdown = asyncio.get_running_loop().time() + seconds, critical_seconds
         self._shutdown_sent = False

@@ -55,14 +55,14 @@ BY_RESET: Final[Mapping[ErrorCode, Code]] = {
 }
 
 _ESCAPED: Final = re.compile(rb"%([0-9A-Fa-f]{2})")
-_PLAIN: Final = frozenset(range(0x20, 0x7F)) - {ord("%")}
+_UNESCAPED_BYTES: Final = frozenset(range(0x20, 0x7F)) - {ord("%")}
 
 
 def encode_message(text: str) -> bytes:
     """Encodes a status's message for `grpc-message`, percent-encoding all but printable ASCII."""
     data = text.encode("utf-8", "replace")
     if not (data.isascii() and text.isprintable() and "%" not in text):
-        data = b"".join(bytes((byte,)) if byte in _PLAIN else b"%%%02X" % byte for byte in data)
+        data = b"".join(bytes((byte,)) if byte in _UNESCAPED_BYTES else b"%%%02X" % byte for byte in data)
     # A value must not begin or end with whitespace. Source: RFC 9113 §8.2.1.
     if data[:1] == b" ":
         data = b"%20" + data[1:]

@@ -5,8 +5,8 @@ be stopped before a replacement starts, such as a StatefulSet's. Unlike in Kuber
 when its lease expires, so that they can safely be replaced even if the node is unreachable. The node's agent
 (its daemon) asks for a renewal with each heartbeat.
 
-Only the leading master (control plane server) renews leases. It may have lost the leadership without
-noticing, so it first confirms with the store that it still leads.
+Only the leader among the masters (control plane servers) renews leases. It may have lost the leadership
+without noticing, so it first confirms with the cluster's key-value store that it still leads.
 """
 
 import asyncio
@@ -34,7 +34,8 @@ class LeaseRenewer:
 
     Args:
         confirm: raises an ApiError unless this master is the leader.
-        pace: returns the wanted extension for the cluster's current size, and whether that size is large.
+        pace: returns the settings for the cluster's current size: the wanted `lease_extension_ms`, and
+            whether the cluster `is_large`.
         extend: records the wanted extension, in milliseconds, in the store, and returns the extension to send
             to the agents. A later leader must know how long leases can last, so agents never get more than is
             recorded. If the write fails, the result is therefore limited to the previously recorded value.

@@ -1,4 +1,4 @@
-"""The set of lost nodes whose pods are removed from all Services at once.
+"""The set of lost nodes whose pods are removed from all Services without waiting for their statuses.
 
 A node is *lost* when its node agent (Orchestra's kubelet) has disconnected. Normally, its pods are then
 marked as not ready one by one, and the EndpointSlices follow. When many nodes are lost together, updating

@@ -76,6 +76,7 @@ def _children(path: str, value: Any) -> dict[str, Any] | None:
 def _text(value: Any) -> str:
     if value is _ABSENT:
         return "none"
+    # "…" stands for the _ABSENT with which `_children` has replaced a list item's name.
     text = (
         value
         if isinstance(value, str) and value

@@ -1,9 +1,9 @@
 """A simulated copy of the cluster, on which `orchestra why` tries changes and then undoes them.
 
-That command explains why a pod gets no node, and suggests changes that would help. This module runs the real
-scheduling cycle on a ClusterView (the scheduler's record of the nodes and of the pods on each), which it
-builds from a snapshot of API objects. A "trial" is a `with` block whose changes are undone at its end. A
-"shape" has the fields of a pod that affect scheduling, and a "claim" is a PersistentVolumeClaim.
+That command explains why a pod gets no node, and suggests changes that would help. This module runs the
+scheduler's own algorithm (SchedulingCycle) on a ClusterView, the scheduler's record of the nodes and their
+pods. It builds that view from a snapshot of API objects. A "trial" is a `with` block whose changes are undone
+at its end. A "shape" has the fields of a pod that affect scheduling. A "claim" is a PersistentVolumeClaim.
 """
 
 from collections import defaultdict
@@ -75,7 +75,7 @@ class ClusterSnapshot:
     budgets: Sequence[policy.PodDisruptionBudget] = ()
     quotas: Sequence[core.ResourceQuota] = ()
     limit_ranges: Sequence[core.LimitRange] = ()
-    # None if the pods in question have no claims. Also None if the user may not list the storage objects.
+    # None if the pods to be scheduled have no claims, or if the user may not list the storage objects.
     storage: SimulatedStorage | None = None
     # The resources that the user may not list, such as "nodes". If there are any, the snapshot is incomplete.
     hidden: list[str] = field(default_factory=list)

@@ -27,6 +27,7 @@ class MasterPresence:
         self._name = name
         # The names of the running masters by their API addresses, while `follow` runs.
         self.masters: dict[str, str] = {}
+        # The id of the etcd lease of this master's key, or 0 if a new lease is needed.
         self._lease = 0
         self._has_left = False
 

@@ -54,6 +54,8 @@ def save_offline(
 ) -> OfflineBackup:
     """Writes a backup of `data_dir` to `file`. `disk`, if given, replaces the real file system for `file`.
 
+    `items` provides the contents of the annex.
+
     Raises: StorageError if the directory is in use, damaged, of another format or not a member's, or if the
     file cannot be written.
     """
@@ -64,8 +66,8 @@ def save_offline(
         raise StorageError(f"{file}: is in the data directory, which must not change; choose another place")
     directory = DataDirectory.open(overlay, data_dir, identity.name, SEGMENT_BYTES)
     try:
-        # `machine` is restored from the directory's snapshot, `mark` is that snapshot's mark, and `entries`
-        # are the log entries after it. `hard_state.commit` is the last index known to be committed.
+        # The directory has restored its `machine` from a snapshot, whose mark is `directory.mark`. Its
+        # `entries` are the log entries after that snapshot.
         mark, machine = _apply_all(directory.mark, directory.machine, directory.entries)
         if not mark.index:
             raise StorageError(
@@ -74,7 +76,8 @@ def save_offline(
         annex = items(machine) if items else ()
         # `snapshot` encodes the machine's state, and `backup_parts` turns that into the backup's bytes.
         info = write_backup(backup_parts(identity, mark, snapshot(machine)), file, disk, annex)
-        return OfflineBackup(info, identity.name, mark.index - directory.hard_state.commit)
+        last_known_commit = directory.hard_state.commit
+        return OfflineBackup(info, identity.name, uncommitted=mark.index - last_known_commit)
     finally:
         directory.close()
 

@@ -1,8 +1,8 @@
 """The interface for sending messages between the Raft members, the replicas of Orchestra's key-value store.
 
 Delivery is unreliable, and sending never blocks. `grpc_transport.py` implements `PeerTransport`. A member
-uses it through `MemberLinks`, which keeps a link (a connection) to each member of Raft's current
-configuration. Peers are identified by their member ids.
+uses it through `MemberLinks`, which keeps a link (a connection) to each other member. A "configuration" is
+Raft's list of the members. Peers are identified by their member ids.
 """
 
 import asyncio
@@ -82,7 +82,7 @@ class MemberLinks:
 
     @property
     def has_removed_peers(self) -> bool:
-        """Whether a removed member is still connected, and waits for a call of `tick` to disconnect it."""
+        """Whether a removed member is still connected. While one is, `tick` must be called regularly."""
         return bool(self._removed_peers)
 
     def send(self, messages: Sequence[PeerMessage]) -> None:

@@ -29,19 +29,19 @@ class _Core(Protocol):
 class _Reader:
     """One waiting read."""
 
-    __slots__ = ("answer", "deadline")
+    __slots__ = ("deadline", "future")
 
-    def __init__(self, answer: asyncio.Future[None], deadline: float) -> None:
-        self.answer = answer
+    def __init__(self, future: asyncio.Future[None], deadline: float) -> None:
+        self.future = future
         self.deadline = deadline
 
     def succeed(self) -> None:
-        if not self.answer.done():
-            self.answer.set_result(None)
+        if not self.future.done():
+            self.future.set_result(None)
 
     def fail(self, reason: str) -> None:
-        if not self.answer.done():
-            self.answer.set_exception(StoreUnavailable(reason))
+        if not self.future.done():
+            self.future.set_exception(StoreUnavailable(reason))
 
 
 class ReadQueue:
@@ -55,8 +55,8 @@ class ReadQueue:
         self, first_id: int, timeout_seconds: float, resend_seconds: float, applied_index: int = 0
     ) -> None:
         self.applied_index = applied_index
-        # Request ids count up from here.
-        self._next_id = first_id
+        # The id of the last request. The first request gets `first_id + 1`.
+        self._last_id = first_id
         self._timeout_seconds = timeout_seconds
         self._resend_seconds = resend_seconds
         self._loop = asyncio.get_running_loop()
@@ -101,9 +101,9 @@ class ReadQueue:
         """
         if len(self._new) + len(self._requested) >= MAX_WAITING:
             raise StoreUnavailable("too many reads are waiting: retry in a moment")
-        answer: asyncio.Future[None] = self._loop.create_future()
-        self._new.append(_Reader(answer, self._loop.time() + self._timeout_seconds))
-        return answer
+        future: asyncio.Future[None] = self._loop.create_future()
+        self._new.append(_Reader(future, self._loop.time() + self._timeout_seconds))
+        return future
 
     @property
     def needs_request(self) -> bool:
@@ -114,13 +114,13 @@ class ReadQueue:
         """Requests a read index for all reads that have none yet."""
         self._requested += self._new
         self._new = []
-        self._next_id += 1
-        self._requests[self._next_id] = self._dequeued_count + len(self._requested)
+        self._last_id += 1
+        self._requests[self._last_id] = self._dequeued_count + len(self._requested)
         self._requested_at = self._loop.time()
         self._was_rejected = False
         if self._unanswered_since is None:
             self._unanswered_since = self._requested_at
-        core.read_index(self._next_id)
+        core.read_index(self._last_id)
 
     def resend_if_due(self, core: _Core) -> None:
         """Repeats a request that was rejected, or has been unanswered for too long. Call it at every tick."""

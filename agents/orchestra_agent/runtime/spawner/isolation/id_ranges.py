@@ -29,11 +29,11 @@ def reserve(pod: str, record: str) -> tuple[int, int]:
     """Reserves a free range. Returns its first id, and a file descriptor. Closing that frees the range.
 
     `pod` is the pod's metadata.uid. The range is written to the file `record`, so that the pod gets the same
-    range after a restart of the container runtime. Raises: OSError.
+    range after a restart of this process. Raises: OSError.
     """
     recorded = _read(record).strip()
-    # A pod with a record tries its old range first. A restart of the runtime releases all locks, so a new pod
-    # could take that range earlier. To make this unlikely, new pods start at an index derived from `pod`.
+    # A pod with a record tries its old range first. A restart releases all locks, so a new pod could take the
+    # range before the old pod gets it back. To make this unlikely, a new pod's first index depends on `pod`.
     start = (int(recorded) - FIRST) // SIZE if recorded.isdigit() else int.from_bytes(pod.encode(), "big")
     taken = taken_ranges(
         b"\n".join(map(_read, _ACCOUNT_FILES)), b"\n".join(map(_read, _SUBORDINATE_ID_FILES))

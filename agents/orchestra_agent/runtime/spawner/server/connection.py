@@ -21,16 +21,20 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner import protocol
 
 _FRAME_MAX = 8 << 20
-# If more than this many bytes wait to be sent, the agent is disconnected. When an agent connects, it asks for
-# the state of all containers, so it needs none of the lost messages.
+# If more than this many bytes wait to be sent, the agent is disconnected and those bytes are dropped. That is
+# safe, because the agent asks for the state of all containers when it connects again.
 _UNSENT_MAX = 16 << 20
 # The size of one read. For a larger buffer, malloc would map and unmap memory each time.
 _READ_BYTES = 1 << 16
+# The pause after accept() has failed, which avoids a busy loop.
 _ACCEPT_PAUSE_S = 0.005
 
 
 def _parse_request(frame: bytes) -> protocol.Envelope | None:
-    """Returns the request in a frame, or None if the frame is malformed."""
+    """Returns the request in a frame, or None if the frame is malformed.
+
+    An `Envelope` has the keys of every request: "op", the name of its operation, and "id", for its reply.
+    """
     try:
         request: protocol.Envelope = json.loads(frame)
     except ValueError:
@@ -50,7 +54,7 @@ class AgentConnection:
         self._unsent_fds: list[tuple[int, list[int]]] = []
         # Whether the agent is gone, has sent a malformed or too large frame, or has stopped reading.
         self.broken = False
-        # Whether the socket is registered with epoll for EPOLLOUT.
+        # Whether AgentLink has asked epoll to report when the socket is writable (EPOLLOUT).
         self.awaits_room = False
 
     def fileno(self) -> int:
@@ -62,7 +66,6 @@ class AgentConnection:
         """Whether some output is buffered, because the socket has not accepted it yet."""
         return bool(self._unsent)
 
-    # An `Envelope` has the keys that every request has, such as the name of its operation.
     def receive(self) -> Iterator[protocol.Envelope]:
         """Yields every complete request that has arrived. Also sends what could not be sent before."""
         self._flush()
@@ -138,8 +141,8 @@ class AgentLink:
         on_request: Callable[[protocol.Envelope], None],
         on_disconnect: Callable[[], None],
     ) -> None:
-        # `poller` is the spawner's epoll loop, which calls a handler when its descriptor is ready.
         self._listener: socket.socket | None = None
+        # The spawner's epoll loop, which calls a handler when its descriptor is ready.
         self._poller = poller
         self._on_request = on_request
         self._on_disconnect = on_disconnect

@@ -2,7 +2,7 @@
 
 The spawner is the process that starts a node's containers, and its Forker creates their processes. To prepare
 is to fork a process (`preforked`) and to create Linux namespaces (`spare_namespaces`) in advance. The
-spawner's event loop in `daemon.py` tells `Standby` about each start, and calls it again after its `timeouts`.
+spawner's event loop in `daemon.py` tells `Standby` about each start, and uses `timeouts` to wake up in time.
 
 To release code pages is to unmap the clean pages of mapped files, such as the interpreter and its libraries.
 The kernel maps them again when they are used.
@@ -40,7 +40,7 @@ class Standby:
         return 0 < self._due_at <= time.monotonic()
 
     def note_start(self) -> None:
-        """Restarts the idle timer, because a process was started."""
+        """Restarts the idle timer, because a container or an `exec` command was started."""
         self._idle_at = time.monotonic() + _IDLE_S
 
     def expect_start(self) -> None:
