@@ -98,8 +98,9 @@ def _spec_with_moved_names(name: str, path: "Sequence[str] | None") -> "ModuleSp
 
 
 def _is_below_old_path(name: str) -> bool:
-    """Whether the parent package in `name` is an old path: its module then has a different `__name__`."""
+    """Whether the parent package in `name` is an old path."""
     package = name.rpartition(".")[0]
+    # For an old path, sys.modules has the moved package, whose `__name__` is its new path.
     return getattr(sys.modules.get(package), "__name__", package) != package
 
 

@@ -52,8 +52,8 @@ HELD_BY_SPAWNER: list[int] = []
 def spawner_program() -> list[str]:
     """Returns the command line of this version's spawner. The last argument is a checksum of its code."""
     root = str(_SPAWNER.parents[2])
-    build = _source_checksum(str(_SPAWNER), 0)
-    return [sys.executable, "-I", "-S", "-X", "utf8", "-c", _BOOTSTRAP, root, f"{build:08x}"]
+    checksum = _source_checksum(str(_SPAWNER), checksum=0)
+    return [sys.executable, "-I", "-S", "-X", "utf8", "-c", _BOOTSTRAP, root, f"{checksum:08x}"]
 
 
 def _source_checksum(package: str, checksum: int) -> int:
@@ -97,15 +97,18 @@ class SpawnerFiles:
         plane, which can then tell a restart of this agent from another agent that uses the same node name.
         The tag is therefore stored in two files, and survives damage to either.
         """
-        plain = _read_words(self.tag)
-        checked = _read_words(self.tag_copy)
-        if len(checked) == 2 and checked == _with_checksum(checked[0]):
-            tag = checked[0]
-        elif len(plain) == 1 and plain[0].isdecimal():
-            tag = plain[0]
+        tag_words = _read_words(self.tag)
+        copy_words = _read_words(self.tag_copy)
+        if len(copy_words) == 2 and copy_words == _with_checksum(copy_words[0]):
+            tag = copy_words[0]
+        elif len(tag_words) == 1 and tag_words[0].isdecimal():
+            tag = tag_words[0]
         else:
             tag = str(process_tags.new_node_tag())
-        for path, stored, wanted in ((self.tag, plain, [tag]), (self.tag_copy, checked, _with_checksum(tag))):
+        for path, stored, wanted in (
+            (self.tag, tag_words, [tag]),
+            (self.tag_copy, copy_words, _with_checksum(tag)),
+        ):
             if stored != wanted:
                 partial = self.tag.with_suffix(".partial")
                 partial.write_text(" ".join(wanted))
@@ -216,10 +219,10 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
     ready_r, ready_w = os.pipe()
     directory = files.directory.resolve()
     arguments = ["start", str(listener.fileno()), str(files.node_tag()), runtime, str(linger_s), str(ready_w)]
-    # Orchestra's code and its Python are in these directories. A container that runs on the node's files gets
-    # an empty /tmp. The spawner keeps these directories visible to it even if they are below /tmp.
-    programs = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
-    arguments += [str(directory), *programs, *_hidden_directories(directory)]
+    # Unlike in Kubernetes, a container may have no image. It then sees the node's file system, but with an
+    # empty /tmp. The spawner keeps Orchestra's code and its Python visible to it even if they are below /tmp.
+    code_directories = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
+    arguments += [str(directory), *code_directories, *_hidden_directories(directory)]
     try:
         with (files.directory / "spawner.log").open("ab") as output:
             process = subprocess.Popen(

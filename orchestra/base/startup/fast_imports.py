@@ -1,8 +1,8 @@
 """Imports Orchestra's own modules with fewer steps than Python's general machinery takes.
 
 For each module Python asks several finders, checks the folder for changes, tries several suffixes, and works
-out the path of the cached bytecode twice. A master (the control plane process) imports about 800 of our
-modules, and this shortcut saves a tenth of the time that those imports take.
+out the path of the cached bytecode twice. The control plane process imports about 800 of Orchestra's modules,
+and this shortcut saves a tenth of the time that those imports take.
 
 It only handles the usual case: a plain `.py` file whose cached bytecode is up to date. Everything else, such
 as an edited file, is left to Python, which also writes the cache.

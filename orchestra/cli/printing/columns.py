@@ -96,6 +96,6 @@ def sort_by(expression: str, manifests: Sequence[dict[str, Any]]) -> list[int]:
     """The indexes of the manifests, sorted by the value at a path. Manifests without a value come first."""
     steps = relaxed_path(expression)
     keys = [_sort_key(next(iter(find(steps, data)), None)) for data in manifests]
-    if manifests and all(key == (0, 0) for key in keys):
+    if manifests and all(key == _sort_key(None) for key in keys):
         raise UsageError(f'couldn\'t find any field with path "{expression}" in the list of objects')
     return sorted(range(len(manifests)), key=keys.__getitem__)

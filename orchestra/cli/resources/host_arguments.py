@@ -1,6 +1,6 @@
 """Parses a host name and a path as users type them or paste them from a browser.
 
-`orchestra expose --host` uses them to choose which HTTP requests are routed to a Service.
+With `orchestra expose --host`, the host and the path decide which HTTP requests are routed to a Service.
 """
 
 import re
@@ -13,7 +13,7 @@ from orchestra.objects import names
 # The groups are the scheme, the host and the path. The port, the query and the fragment are dropped.
 _URL: Final = re.compile(r"(?:(\w+)://)?([^/?#]*?)(?::\d{1,5})?(/[^?#]*)?(?:[?#].*)?", re.DOTALL)
 _TEXT_MAX: Final = 1024
-_LABEL_MAX: Final = 63
+_DNS_LABEL_MAX: Final = 63
 
 
 def host_and_path(text: str) -> tuple[str, str]:
@@ -45,7 +45,10 @@ def host_and_path(text: str) -> tuple[str, str]:
         raise invalid_host("give a name such as web.example.org, not an address")
     # `dns_subdomain` returns a description of the problem if the name is invalid. It accepts no wildcard, so
     # a letter stands in for the "*".
-    if names.dns_subdomain(wildcard.replace("*", "a") + host) or max(map(len, host.split("."))) > _LABEL_MAX:
+    if (
+        names.dns_subdomain(wildcard.replace("*", "a") + host)
+        or max(map(len, host.split("."))) > _DNS_LABEL_MAX
+    ):
         raise invalid_host(
             "a name such as web.example.org has up to 253 letters, digits, hyphens and dots, and up to 63 "
             "between two dots"

@@ -26,7 +26,7 @@ from orchestra.store.persistence.errors import StorageError
 
 
 async def print_backups(session: Session, output_format: str) -> None:
-    """Prints the backups at the location of the argument. An empty `output_format` means a table."""
+    """Prints the backups at the location that the user has named. An empty `output_format` means a table."""
     if len(session.arguments) != 1:
         raise UsageError("exactly one FOLDER or s3://BUCKET/FOLDER is required: the masters' --backup-to")
     location = location_of(session.arguments[0], session.options)

@@ -1,8 +1,8 @@
 """Chooses how often agents and masters exchange heartbeats and pings, by the size of the cluster. No I/O.
 
-A ping and a heartbeat each cost a master about 0.1 ms, so the intervals of a small cluster would use a whole
-CPU core at 5,000 nodes. A *pace* is the set of intervals for one range of cluster sizes. `docs/sessions.md`
-has the table.
+An agent is Orchestra's kubelet, and a master is a control plane server. A ping and a heartbeat each cost a
+master about 0.1 ms, so the intervals of a small cluster would use a whole CPU core at 5,000 nodes. A *pace*
+is the set of intervals for one range of cluster sizes. `docs/sessions.md` has the table.
 
 A *session* is the long-lived gRPC stream between a node's agent and the leader (the master that runs the
 controllers). The leader sends the pace in the session's Welcome message (see `feeds/cluster_info.py`).
@@ -36,12 +36,15 @@ class Pace:
     is_large: bool = True
     # Added to the duration of each node's lease, to cover the time that all agents need to reach a new
     # leader. The lease is not a Lease object, but a deadline that each answered heartbeat moves forward. An
-    # agent that cannot renew it stops its StatefulSet pods in time, so the leader can safely replace them.
+    # agent that cannot renew it stops its StatefulSet pods before the leader replaces them elsewhere.
     lease_extension_ms: int = 0
 
     @property
     def slack_ms(self) -> int:
-        """How much later than in a small cluster a master or an agent notices that its peer is dead."""
+        """How much later than in a small cluster a master or an agent notices that its peer is dead.
+
+        Agents get this much more time to reconnect before their nodes count as down.
+        """
         return _failure_detection_ms(self.keepalive) - _failure_detection_ms(SESSION_KEEPALIVE)
 
     def message(self) -> agent.Pace | None:
@@ -60,8 +63,8 @@ _LARGE_PACES: Final = (
     (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
     (10, Pace(15_000, Keepalive(3000, timeout_ms=4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(interval_ms=2000, timeout_ms=3000, without_calls=True))),
-    # Keep this `timeout_ms` above a small cluster's. The higher it is, the longer an agent also waits for a
-    # new connection. It needs that time, because the master may be busy with other agents' TLS handshakes.
+    # Keep this `timeout_ms` above a small cluster's. An agent derives extra time for connecting from the
+    # difference, and needs it while the master is busy with other agents' TLS handshakes.
     (1, Pace(5000, Keepalive(interval_ms=1000, timeout_ms=2500, without_calls=True))),
 )
 

@@ -1,8 +1,8 @@
 """The cluster's table of HTTP routing rules, merged from all Ingresses and Gateway API objects.
 
-It lives in the master that runs the controllers. The Ingress and Gateway controllers in this package put
-their objects' rules ("routes") into the table. The class `Edge` in `context.py`, which they share, takes the
-changes out and sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
+It lives in the control plane process that runs the controllers. The Ingress and Gateway controllers in this
+package put their objects' rules ("routes") into the table. The class `Edge` in `context.py` takes the changes
+out and sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
 
 - A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
 - A front is a listening port of the proxies: either on every node's address, or on one Gateway's address.
@@ -63,8 +63,8 @@ class Tier(IntEnum):
     ROUTE = 1
     # Fallbacks, such as an Ingress's default backend.
     DEFAULT = 2
-    # The default backend for all host names, if its Ingress also has rules. It thus loses to that of an
-    # Ingress which has nothing but a default backend.
+    # The default backend for all host names, from an Ingress that also has rules. An Ingress with only a
+    # default backend uses DEFAULT instead, and therefore wins.
     LAST = 3
 
 
@@ -145,8 +145,8 @@ class HostPart(NamedTuple):
     rules: Sequence[RankedRule] = ()
     # The name of the host's certificate, or "". If several sources name one, the oldest source wins.
     certificate: str = ""
-    # If true, a request for a.b.c that matches no rule of this host does not fall back to those of *.b.c or
-    # "".
+    # If true, a request that matches no rule of this host does not fall back to less specific hosts, such as
+    # *.b.c for a.b.c, or the host for all names.
     ends_search: bool = False
 
 
@@ -255,10 +255,13 @@ class RouteTable:
         """Returns the definition in effect of every front."""
         return [definitions[min(definitions)] for definitions in self._fronts.values() if definitions]
 
-    def sources_of(self, host: str) -> list[tuple[str, int, str]]:
-        """Returns (front, creation time, source) for each source with exactly this host name."""
-        keys = (key for key in self._keys_by_name.get(host, ()) if key.front in self._fronts)
-        return [(key.front, age[0], age[2]) for key in keys for age in self._hosts[key]]
+    def sources_of(self, hostname: str) -> list[tuple[str, int, str]]:
+        """Returns (front, creation time, source) for each source with exactly this host name.
+
+        Hosts at a front that no source defines are left out.
+        """
+        keys = (key for key in self._keys_by_name.get(hostname, ()) if key.front in self._fronts)
+        return [(key.front, created, source) for key in keys for created, _, source in self._hosts[key]]
 
     def hosts_below(self, wildcard: str) -> Set[str]:
         """Returns the host names in the table for which a certificate for this wildcard is valid."""
@@ -413,7 +416,7 @@ def _merge_host_parts(
     winners: dict[bytes, tuple[tuple[int, ...], str]] = {}
     for rank, rule, source in sorted(candidates, key=itemgetter(0)):
         if rule.is_widened:
-            # Skip the conflict check: the user did not write this rule, and could not make sense of a report.
+            # The controller generated this rule, so a conflict about it would only confuse the user.
             served.append((rule, source))
         elif (winner := winners.get(rule.match)) is None:
             winners[rule.match] = rank, source

@@ -1,8 +1,8 @@
 """The node autoscaler's shapes, and the parser of the YAML file that declares them (--node-shapes).
 
-A *shape* is a kind of node, like a node group of Kubernetes' cluster-autoscaler. The *provider*, a program of
-the administrator, starts machines of these shapes. `docs/nodes-by-demand.md` describes the file. A
-*restricted* label is a label that a node may not set on itself, as under Kubernetes' NodeRestriction
+A *shape* is a kind of node, like a node group of Kubernetes' cluster-autoscaler. The *provider*, a program
+that the administrator supplies, starts machines of these shapes. `docs/nodes-by-demand.md` describes the
+file. A *restricted* label is a label that a node may not set on itself, as under Kubernetes' NodeRestriction
 admission plugin.
 """
 
@@ -76,8 +76,8 @@ class NodeShape:
 
         The autoscaler simulates scheduling on it, to see whether pending pods would fit.
 
-        `example` is a working node of the shape. Its labels and status take precedence over the declaration,
-        so that a wrong declaration does not cause one useless node after another to be requested.
+        `example` is a working node of the shape. Its labels and status take precedence over the shape's own
+        values, so that a mistake in the file does not cause one useless node after another to be requested.
         """
         node = core.Node()
         if example is None:
@@ -108,7 +108,7 @@ def shape_name(node: core.Node) -> str:
 def parse_shapes(text: str) -> tuple[NodeShape, ...]:
     """Parses the text of a file of shapes. Raises: ValueError, with a message for the user."""
     try:
-        # Every scalar stays the text that was written, so that a label such as 1.10 or no is not changed.
+        # BaseLoader keeps every scalar as text. Otherwise `1.10` would become 1.1, and `no` would be False.
         data = yaml.load(text, yaml.BaseLoader)
     except yaml.MarkedYAMLError as error:
         mark = error.context_mark or error.problem_mark
@@ -194,9 +194,9 @@ def _checked_resources(values: dict[str, str]) -> dict[str, str]:
 
 def _checked_labels(values: dict[str, str]) -> dict[str, str]:
     for key, value in values.items():
-        # Each check returns an error message, or None. The last one rejects the keys orchestra.dev/proxy and
-        # node-restriction.kubernetes.io/*. A shape may have any other restricted label, such as
-        # node-role.kubernetes.io/worker.
+        # Each check returns an error message, or None. The last one rejects the keys that a node's agent may
+        # not be configured with: orchestra.dev/proxy and node-restriction.kubernetes.io/*. It accepts all
+        # other restricted labels, such as node-role.kubernetes.io/worker.
         if (
             problem := names.qualified_name(key)
             or names.label_value(value)

@@ -38,7 +38,7 @@ async def keep_running(
         return
     bringing_up.result()
     await first_of(stop.wait(), cluster.failed.wait(), *([maintain()] if maintain else []))
-    # `failed` is set when the cluster has given up restarting its masters, and too few are left to work.
+    # `failed` is set when too few masters are left, because the others have repeatedly failed to start.
     if cluster.failed.is_set():
         raise cluster.start_error()
 
@@ -69,5 +69,6 @@ async def deploy(
         if kind_of(obj) is SERVICE and cast("core.Service", obj).spec.selector:
             stored = await client.get(SERVICE, obj.metadata.namespace, obj.metadata.name)
             # All nodes serve the node ports. With externalTrafficPolicy Local, only those with endpoints do.
-            await wait_for_node_ports(cluster, stored, await serving_nodes(client, cluster, stored))
+            node_names = await serving_nodes(client, cluster, stored)
+            await wait_for_node_ports(cluster, stored, node_names)
     return services

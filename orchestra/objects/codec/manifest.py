@@ -87,8 +87,10 @@ def decode_manifest(
     if kind is None:
         return None, tuple(problems)
     body = {key: value for key, value in data.items() if key not in ("apiVersion", "kind")}
-    decoded = decode((view or kind).message, body, strict=strict)
-    return view.to_stored(decoded.message) if view else decoded.message, (*problems, *decoded.problems)
+    message_type = (view or kind).message
+    decoded = decode(message_type, body, strict=strict)
+    obj = view.to_stored(decoded.message) if view else decoded.message
+    return obj, (*problems, *decoded.problems)
 
 
 def from_manifest(data: Any, *, strict: bool = True) -> tuple[kinds.ApiObject | None, list[Violation]]:

@@ -22,7 +22,7 @@ SELF: Final = "."
 ANY: Final = "*"
 DEPTH_MAX: Final = 100
 
-# The explicit form of a leaf. Recursive operations use it, because to them `{}` is the empty set.
+# The explicit form of a leaf. Recursive calls get it, because they would take `{}` for the empty set.
 _ONLY_SELF: Final[FieldSet] = {SELF: {}}
 
 # Encodes a value as canonical JSON: sorted keys, and no spaces. `large_json` works like `json`, but lets

@@ -1,7 +1,7 @@
 """Turns PyYAML's syntax errors into messages that name the character or word at fault, and how to fix it.
 
 The readers of manifests and of configuration files call it. The result is an `Unreadable` exception with the
-line number. `invisible.in_line` returns a character in a line that an editor does not show, or "".
+line number.
 """
 
 import json
@@ -50,12 +50,14 @@ def explain(problem: yaml.MarkedYAMLError, text: str, offset: int) -> Unreadable
     line_text = lines[mark.line] if mark.line < len(lines) else ""
     # The parser often reports the line after the mistake.
     for number in range(max(min(first_line, mark.line - 1), 0), len(lines)):
-        # An invisible character may be why the line cannot be parsed.
+        # An invisible character, such as a zero-width space, may be the cause. `in_line` returns it, or "".
         character = invisible.in_line(lines[number])
         message = invisible.error_message(character) if character else explain_foreign_syntax(lines[number])
         if message:
             return Unreadable(offset + number + 1, f"not YAML: {message}")
-    message = _explain_line(problem, line_text, mark.column) or _explain_after_end(problem, lines, mark.line)
+    message = _explain_line(problem, line_text, mark.column)
+    if not message:
+        message = _explain_text_after_document_end(problem, lines, mark.line)
     if not message:
         message = str(problem.problem or problem.context or "cannot be read")
         message = _EXPLANATIONS.get(message, message)
@@ -120,7 +122,7 @@ def _explain_escape(line_text: str, column: int) -> str:
     ).rstrip()
 
 
-def _explain_after_end(problem: yaml.MarkedYAMLError, lines: list[str], number: int) -> str:
+def _explain_text_after_document_end(problem: yaml.MarkedYAMLError, lines: list[str], number: int) -> str:
     """Returns an error message if text follows the end-of-document marker `...`, or else "".
 
     `number` is the index in `lines` of the line at which the parser has failed.

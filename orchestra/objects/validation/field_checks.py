@@ -43,8 +43,8 @@ def check_wildcard_list(
 ) -> bool:
     """Checks that a list is not empty, and that it has no other items if it has the wildcard `*`.
 
-    `what` names the items in the error, and `detail` explains an empty list.
-    Returns whether the list has items, none of which is the wildcard.
+    `what` is the error's word for the items, such as "verbs". `detail` is added to the error for an empty
+    list. Returns whether the list has items, none of which is the wildcard.
     """
     if check_not_empty(errors, path, values, detail) and "*" in values and len(values) > 1:
         errors.invalid(path, list(values), f"if '*' is present, must not specify other {what}")

@@ -60,8 +60,8 @@ class HistoryWatch:
     """One watch, which implements the store's `Watch` protocol: an asynchronous iterator of batches.
 
     A task that serves many watches passes the callback `ready` and calls `take`, instead of iterating.
-    `ready` is called when `pending` turns true, and when the watch is closed. A new watch may be pending from
-    the start, and a watch may still be pending after `take`. Neither calls `ready`, so check `pending` then.
+    `ready` is called when `pending` turns true, and when the watch is closed. It is not called for a watch
+    that is pending from the start, or still pending after `take`, so check `pending` at those two points.
     """
 
     __slots__ = (
@@ -115,8 +115,8 @@ class HistoryWatch:
 
     async def __anext__(self) -> WatchBatch:
         if self._behind:
-            # Catching up on a long history must not starve other tasks. `yield_if_due` waits further if the
-            # time budget that each event loop iteration has for API responses is used up.
+            # Catching up on a long history must not starve other tasks. Each event loop iteration has a time
+            # budget for long API responses (`for_response`), and `yield_if_due` waits if it is used up.
             await asyncio.sleep(0)
             await yield_if_due(for_response=True)
         while True:
@@ -174,7 +174,10 @@ class HistoryWatch:
             self._wake()
 
     def catch_up(self, revision: int) -> None:
-        """Schedules a bookmark, unless events are pending. `revision` must not exceed the hub's revision."""
+        """Schedules a bookmark, unless events are pending or the watch is already past `revision`.
+
+        `revision` must not exceed the hub's revision.
+        """
         if not self._pending and self._next <= revision + 1:
             self._next = revision + 1
             self._pending = True

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class SessionHandler(Protocol):
-    """Builds the messages that describe the node, and handles the messages that the master sends."""
+    """Builds the messages that describe the node, and handles the messages that the leader sends."""
 
     def register(self) -> wire.Register:
         """Returns the first message of a stream, which describes the node and the status of every pod."""
@@ -28,7 +28,7 @@ class SessionHandler(Protocol):
         ...
 
     async def apply_updates(self, orders: wire.Orders) -> "asyncio.Task[None] | None":
-        """Applies `orders`, a batch of changed pods, Services and other objects from the master.
+        """Applies `orders`, a batch of changed pods, Services and other objects from the leader.
 
         If the node may still send traffic to Service endpoints that the batch removes, this returns a task
         that ends once it no longer does. The session awaits that task before it acknowledges the batch.
@@ -41,7 +41,7 @@ class SessionHandler(Protocol):
         ...
 
     def reboot(self, order: wire.Reboot) -> None:
-        """Reboots the machine. The master has already evicted the node's pods."""
+        """Reboots the machine. The leader has already evicted the node's pods."""
         ...
 
     def follow_loads(self, uids: Sequence[str]) -> None:
@@ -49,7 +49,7 @@ class SessionHandler(Protocol):
         ...
 
     def handle_load_query(self, query: wire.LoadQuery) -> None:
-        """Reports the current usage of the pods that were passed to `follow_loads`."""
+        """Reports the most recent usage samples of the pods that were passed to `follow_loads`."""
         ...
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:
@@ -60,7 +60,7 @@ class SessionHandler(Protocol):
         """Handles one of the messages OpenLog, OpenStream, Measure and CloseStream.
 
         For the first three, the agent starts a new gRPC call on `stub` to carry the data: a container's log
-        (OpenLog), an exec, an attach or a connection to a port (OpenStream), or the pods' resource usage
-        (Measure). CloseStream ends such a call.
+        (OpenLog), an exec, an attach or a connection to a port (OpenStream), or a measurement of the pods'
+        resource usage (Measure). CloseStream ends such a call.
         """
         ...

@@ -33,8 +33,8 @@ class ShadowedPortReporter:
     """Compares the node ports with the machine's listening sockets, and records an Event for each conflict.
 
     `catalog` has the cluster's Services and their EndpointSlices (`slices`). `layout` returns the node's
-    name and address, or None if its pods use the host's network, in which case nothing is reported.
-    `record_event` records an Event about a Service, whose type, reason and message are in a `RecordEvent`.
+    name and address. It returns None while the node cannot give pods their own IPs, and nothing is reported
+    then. `record_event` records an Event about a Service. The Event's content is in the `RecordEvent`.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class ShadowedPortReporter:
             # If the userspace proxy serves the node port, the listening socket may be the agent's own.
             if service is None or not kernel_serves_node_ports(service, self._catalog.slices(key), layout):
                 continue
-            # REPORT_AGAIN_S is half of the hour after which an Event expires.
+            # An Event expires after an hour, so it is recorded again every half hour (REPORT_AGAIN_S).
             if now - self._reported_at.get(conflict, -math.inf) >= REPORT_AGAIN_S:
                 self._reported_at[conflict] = now
                 program = await asyncio.to_thread(program_on_port, address, number, protocol)

@@ -37,7 +37,7 @@ _COPY_POLL_S: Final = 0.1
 # How long to wait for the master to begin moving pods. It never does if the cluster has only one node, or if
 # the master runs the old release Orchestra 0.3, which cannot move pods.
 _MOVE_START_TIMEOUT_S: Final = 2.0
-# The leading master may be shutting down with this machine. This is the extra wait for a new leader to begin.
+# The leading master may be shutting down with this machine. A new leader gets this long to begin moving pods.
 _NEW_LEADER_TIMEOUT_S: Final = 6.0
 
 
@@ -133,8 +133,8 @@ async def wait_for_last_copies(
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            # `awaited_copies` returns the volumes that still need their last copy. It leaves out those for
-            # which the copy cannot succeed. This polls, because no single event signals all relevant changes.
+            # `awaited_copies` returns the volumes that still need their last copy, except those whose
+            # replication is broken or blocked. This polls, because no single event signals all changes.
             while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110
                 await asyncio.sleep(_COPY_POLL_S)
 

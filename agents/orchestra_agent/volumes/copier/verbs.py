@@ -92,8 +92,8 @@ def _send(command: CopyCommand, home: VolumeHome, frames: FrameStream, pause: Pa
     # Pods write only to the data folder, so the other folders need no pause.
     if command.source != DATA_FOLDER:
         pause = contextlib.nullcontext
-    # A transfer without a target is only a preparation: the receiver keeps the draft, so that a later
-    # transfer has less to send. That draft need not be consistent, so the pods are not paused.
+    # With an empty `command.target`, the transfer only fills the receiver's draft, so that a later transfer
+    # has less to send. That draft need not be consistent, so the pods are not paused.
     return send_tree(frames, source, home.hashes(source), pause if command.target else None)
 
 

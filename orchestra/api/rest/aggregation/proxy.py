@@ -33,8 +33,9 @@ async def forward(
 ) -> None:
     """Forwards a request, and streams the server's response to the client.
 
-    Set `is_stream` for a long-running request. Raises: ApiError, and ConnectionError if the response is cut
-    off.
+    Set `is_stream` for a long-running request, such as a watch.
+
+    Raises: ApiError, and ConnectionError if the response is cut off.
     """
     request = call.request
     outbound = await _outbound_request(call)
@@ -43,8 +44,8 @@ async def forward(
     CURRENT_FLOW_ACCOUNT.get().release_seat()
     try:
         # `for_user` selects the pool of connections for users' requests. The master's own availability checks
-        # of the server use a separate pool. UNARY_SECONDS_MAX is the timeout of an ordinary API call. For a
-        # stream it covers only the wait for the response's headers.
+        # of the server use a separate pool. UNARY_SECONDS_MAX is the timeout of an ordinary API call. With
+        # `is_stream` it covers only the wait for the response's headers.
         async with pools.exchange(
             aggregated_server(service), outbound, UNARY_SECONDS_MAX, is_stream=is_stream, for_user=True
         ) as connection:
@@ -63,7 +64,7 @@ def identity_headers(user: User) -> Headers:
     if user.uid:
         headers.append((UID_HEADER, user.uid))
     headers += ((GROUP_HEADER, group) for group in user.groups)
-    headers += ((EXTRA_PREFIX + quote(key, ""), value) for key, value in user.extra)
+    headers += ((EXTRA_PREFIX + quote(key, safe=""), value) for key, value in user.extra)
     for _, value in headers:
         # HTTP strips white space around a value, so the server would see another user or group.
         if value != value.strip() or not value.isprintable():
@@ -109,8 +110,8 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
         escape_target(path + query),
         headers,
         body,
-        None if is_buffered else request.read,
-        is_repeatable,
+        read_body=None if is_buffered else request.read,
+        is_repeatable=is_repeatable,
     )
 
 

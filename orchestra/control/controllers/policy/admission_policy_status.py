@@ -17,7 +17,7 @@ from orchestra.store.informer import latest
 
 
 class PolicyStatusReconciler:
-    """Type-checks policies. The keys are the policies' names."""
+    """Type-checks policies. The keys of its work queue are the policies' names."""
 
     def __init__(self, context: ControllerContext) -> None:
         # `rng` is the source of the random jitter in the queue's retry delays.

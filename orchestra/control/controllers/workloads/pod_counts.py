@@ -52,9 +52,8 @@ class PodCounter:
     def count(self, uid: str, inactive_max: int) -> tuple[UniformPodCounts, list[core.Pod]] | None:
         """Returns the counts of an owner's active pods, and a list of its inactive pods.
 
-        `uid` is the owner's. The counts are "uniform": all pods have the same labels as their `sample` pod.
-        The result is None, and the caller has to read all pods, if the owner has no pods, if their labels
-        differ, or if more than `inactive_max` are inactive.
+        `uid` is the owner's. The result is None, and the caller has to read all pods, if the owner has no
+        pods, if their labels differ (are not "uniform"), or if more than `inactive_max` are inactive.
         """
         pods = self._pods
         total = pods.count_by_index(BY_CONTROLLER, uid)

@@ -21,7 +21,7 @@ ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 BATCH_BYTES: Final = 128 * 1024
 # The limit on the total weight of the events in a `CachingEventFactory`.
 SHARED_BYTES: Final = 1 << 20
-# An event weighs this much more than its stored object.
+# The fixed overhead that is added to the size of the stored object to get an event's weight.
 EVENT_BYTES: Final = 256
 
 
@@ -180,10 +180,10 @@ class CachingEventFactory(EventFactory):
     def _event(
         self, type_: ChangeType, kind: Kind, kv: KeyValue, value: bytes, before: KeyValue | None
     ) -> ObjectEvent:
-        name = (kv.key, kv.mod_revision, type_, before is None)
-        event = self._events.get(name)
+        cache_key = (kv.key, kv.mod_revision, type_, before is None)
+        event = self._events.get(cache_key)
         if event is None:
-            event = self._events[name] = super()._event(type_, kind, kv, value, before)
+            event = self._events[cache_key] = super()._event(type_, kind, kv, value, before)
             self._weight += event.weight
             # Always keep three events, however large: one change can be ADDED, MODIFIED and DELETED for
             # different watchers.

@@ -2,13 +2,14 @@
 
 `service.py`, which handles the requests to the leader, calls it. The `plan_*` functions check a change and
 compute the new configuration (set of members). They raise subclasses of MembershipRefused, such as
-UnhealthyCluster. The "core" is the Raft algorithm, and the "driver" is the loop that runs it. The core calls
-a member a `node`. The parameter `active` has the ids of the healthy members: the leader, and the followers
-that have responded recently and whose disks accept writes.
+UnhealthyCluster. The "core" is the Raft algorithm, and the "driver" is the loop that runs it. The parameter
+`active` has the ids of the healthy members: the leader, and the followers that have responded recently and
+whose disks accept writes.
 
-Members are identified by integer ids. A `pb.Answer` is the leader's reply to a request, here with the
-resulting configuration. The core raises NotCaughtUp if the member that is to become a voter or the leader is
-too far behind in the log.
+Members are identified by integer ids. An attribute `node` is such an id, and `core.node` is that of the
+member that runs this code. A `pb.Answer` is the leader's reply to a request, here with the resulting
+configuration. The core raises NotCaughtUp if the member that is to become a voter or the leader is too far
+behind in the log.
 """
 
 import asyncio

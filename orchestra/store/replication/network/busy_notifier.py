@@ -42,7 +42,7 @@ class BusyNotifier:
         """Starts the thread.
 
         `endpoint` is called on that thread. It returns the peer's address and the TLS settings, or None while
-        the link to the peer is not open. `metadata` is the gRPC metadata that identifies this member.
+        the `PeerLink` is not open. `metadata` is the gRPC metadata that identifies this member.
         """
         self._endpoint = endpoint
         self._metadata = metadata

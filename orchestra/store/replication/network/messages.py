@@ -96,7 +96,7 @@ class LatencyEcho:
     # The quorum latency of the member that answers, or 0 if unknown.
     latency_us: int
     # How long the answering member's slowest write to its Raft log took in the last minute. It is 0 if all
-    # those writes took less than a second.
+    # those writes took less than a second. The leader uses it to report which followers have a slow disk.
     slow_write_ms: int = 0
 
 

@@ -16,7 +16,7 @@ from orchestra.objects.syntax.json_values import load_json
 Json = dict[str, Any]
 
 GROUP: Final = "admission.k8s.io"
-# A response may have this many bytes plus twice the size of the request, which some webhooks send back.
+# The size limit of a response is this plus twice the request's size, because some webhooks echo the request.
 RESPONSE_BYTES: Final = 3 << 20
 # JSON with more commas and opening brackets than this is not parsed: that would take too long.
 JSON_DELIMITERS_MAX: Final = 300_000
@@ -115,8 +115,9 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
     Raises: InvalidResponse.
     """
     if (response_uid := _field(response, "uid", str)) != uid:
-        raise _invalid(f'expected response.uid="{uid}", got "{_safe_string(response_uid, 64)}"')
-    api_version, kind = (_safe_string(_field(review, each, str), 64) for each in ("apiVersion", "kind"))
+        raise _invalid(f'expected response.uid="{uid}", got "{_safe_string(response_uid, chars_max=64)}"')
+    api_version = _safe_string(_field(review, "apiVersion", str), chars_max=64)
+    kind = _safe_string(_field(review, "kind", str), chars_max=64)
     if (api_version, kind) != (f"{GROUP}/v1", "AdmissionReview"):
         got = f"{api_version if '/' in api_version else f'/{api_version}'}, Kind={kind}"
         raise _invalid(f"expected webhook response of {GROUP}/v1, Kind=AdmissionReview, got {got}")
@@ -128,7 +129,7 @@ def _check_v1(review: Json, response: Json, uid: str, has_patch: bool, is_mutati
         given, missing = ("patch", "patchType") if has_patch else ("patchType", "patch")
         raise _invalid(f"webhook returned response.{given} but not response.{missing}")
     if has_patch and patch_type != _JSON_PATCH:
-        raise InvalidResponse(f'unsupported patch type "{_safe_string(patch_type, 64)}"')
+        raise InvalidResponse(f'unsupported patch type "{_safe_string(patch_type, chars_max=64)}"')
 
 
 def _refusal(name: str, given: Json) -> ApiError:
