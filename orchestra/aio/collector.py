@@ -34,7 +34,7 @@ _MIN_CPU_SECONDS: Final = 0.01
 _OLD_OBJECTS_MAX: Final = 10_000
 # A threshold that is never reached.
 _NEVER: Final = 2**31 - 1
-# Every this many calls of `step`, the heap is measured. Its unit is the block of `sys.getallocatedblocks()`.
+# The heap is measured once in this many calls of `step`. Its size is in blocks (`sys.getallocatedblocks()`).
 _MEASURE_EVERY: Final = 20
 # The factor by which the heap may exceed its expected size before a full pass.
 _GROWTH_FACTOR: Final = 1.5
@@ -49,7 +49,7 @@ _REQUEST_BLOCKS: Final = 1_500_000
 # A heap that is expected to have more blocks than this may grow by the larger factor.
 _LARGE_HEAP_BLOCKS: Final = 2_000_000
 _LARGE_GROWTH_FACTOR: Final = 3.0
-# Estimates of legitimate heap growth, in blocks. A record is an item that `count_records` counts.
+# Estimates of heap growth that is no leak, in blocks. A record is an item that `count_records` counts.
 _BLOCKS_PER_RECORD: Final = 12
 _BLOCKS_PER_CONNECTION: Final = 400
 # Tasks count too, because one connection may carry the gRPC streams of many clients.
@@ -60,14 +60,14 @@ class CycleCollector:
     """Takes over the scheduling of the process's garbage collections during a `with` block."""
 
     def __init__(self) -> None:
-        # Returns how many records the process legitimately holds. A master replaces this function with one
-        # that counts the keys of its store and the entries of the store's history.
+        # Returns how many data items the process holds. A master replaces this function with one that counts
+        # the keys of its store and the entries of the store's history.
         self.count_records: Callable[[], int] = lambda: 0
         self.full_passes = 0
         self._loop = asyncio.get_running_loop()
         self._original_thresholds = gc.get_threshold()
         self._cpu_time_at_last_step = time.process_time()
-        self._collections = 0
+        self._step_count = 0
         self._connections = self._tasks = 0
         self._high_measurements = 0
         # The heap size after the last full pass (or at the first measurement; 0 before that), and the result
@@ -100,8 +100,8 @@ class CycleCollector:
             gc.collect(2)
             if _count_old() > _OLD_OBJECTS_MAX // 2:
                 gc.freeze()
-        self._collections += 1
-        if self._collections % _MEASURE_EVERY == 0:
+        self._step_count += 1
+        if self._step_count % _MEASURE_EVERY == 0:
             self._bound_leak()
 
     def _bound_leak(self) -> None:

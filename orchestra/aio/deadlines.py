@@ -62,6 +62,6 @@ class _Block:
         has_expired = self._deadlines.pop(self, None) is None
         if not has_expired:
             return
-        # If other code has cancelled the task too, the CancelledError must propagate.
+        # If other code has also cancelled the task since the block began, the CancelledError must propagate.
         if self._task.uncancel() <= self._earlier_cancel_requests and kind is asyncio.CancelledError:
             raise TimeoutError from error

@@ -59,7 +59,7 @@ _REWRITE_MS = 1_000
 _REWRITE_MAX_MS = 60_000
 # The mode of the pod's folder for volumes with Secrets, if that is a tmpfs.
 _SECRETS_MODE = 0o755
-# Its mode on disk, on a node that cannot mount. The files are then readable only by their owner and fsGroup.
+# Its mode on disk, on a node that cannot mount.
 _DISK_SECRETS_MODE = 0o711
 _OWNER_ONLY = 0o700
 _OWNER_AND_GROUP = 0o770
@@ -73,8 +73,8 @@ class PodVolumes:
     """The volumes of one pod. Call `refresh` after assigning a new version to `pod`.
 
     `node` has properties of the node, such as its name and IP address. `configs` has the ConfigMaps and
-    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` bundles the agent's
-    node-wide objects for persistent volumes, such as its catalog of them.
+    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` has the parts of
+    the agent that are needed to use persistent volumes.
 
     `spawner_root` is the path prefix through which the agent sees the spawner's mount namespace. It is "" on
     a node that cannot mount; Secrets are then written to disk.
@@ -109,7 +109,7 @@ class PodVolumes:
         self._changed = asyncio.Event()
         self._write_lock = asyncio.Lock()
         self._is_populated = False
-        # Whether replaced files are still on disk. If a new `refresh` call takes over, it must remove them.
+        # Whether replaced files are still on disk. A later `refresh` may have to remove them.
         self._has_replaced_files = False
         self._closed = False
 
@@ -161,6 +161,7 @@ class PodVolumes:
         `is_running` is whether the pod may still have processes, and so still uses its persistent volumes.
         """
         if is_running and self._has_persistent:
+            # This registers the pod in `_catalog` as a user of those volumes again.
             self._persistent.resume()
         self._is_populated = True
 
@@ -239,7 +240,8 @@ class PodVolumes:
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("image") or is_persistent(volume):
-                # An image is pulled when a container that mounts it starts.
+                # An image is pulled when a container that mounts it starts. `_provide_persistent` sets up
+                # the persistent volumes.
                 continue
             with _errors_with_volume_name(volume):
                 root = volume_root(volume, self._directory)
@@ -248,7 +250,7 @@ class PodVolumes:
                     continue
                 if has_generated_files(source):
                     # The result is not needed yet. The call raises if a source is missing.
-                    contents_of(source, self._sources())
+                    contents_of(source, self._content_inputs())
                 root.mkdir(parents=True, exist_ok=True)
 
     def _populate(self) -> None:
@@ -284,17 +286,18 @@ class PodVolumes:
         root.parent.chmod(_OWNER_ONLY)
         provide_empty_dir(core.EmptyDirVolumeSource(), root, fs_group(self.pod), is_sticky=is_sticky)
 
-    def _sources(self) -> ContentInputs:
+    def _content_inputs(self) -> ContentInputs:
         return ContentInputs(
             self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens
         )
 
     def _write(self, volume: core.Volume) -> bool:
         """Writes the files of one volume. Returns whether they have changed."""
-        files = contents_of(volume.volumeSource, self._sources())
+        files = contents_of(volume.volumeSource, self._content_inputs())
         # It is -1 if the pod has no fsGroup, or the agent is not allowed to give files to that group.
         group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
+            # Without a tmpfs the Secret is on the node's disk, so only its owner and the fsGroup may read it.
             mode_mask = _OWNER_AND_GROUP if group >= 0 else _OWNER_ONLY
             files = {
                 path: VolumeFile(file.data, file.mode & mode_mask, file.user) for path, file in files.items()

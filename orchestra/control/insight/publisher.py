@@ -1,7 +1,8 @@
 """Maintains the data of the overview, the summary of the cluster in Orchestra's web dashboard.
 
-Each viewer of the overview has a streaming call, which `overview.py` serves. That call iterates over `states`
-to wait for changes, and reads the publisher's attributes. So all viewers share one copy of the data.
+Each viewer of the overview has a "stream": a streaming call that `overview.py` serves. A stream waits for a
+change with `OverviewPublisher.states`, and then reads the publisher's attributes. So all viewers share one
+copy of the data.
 
 The publisher runs on the leader among the masters (the control plane servers), and works only while there are
 viewers. It publishes:
@@ -50,8 +51,9 @@ if TYPE_CHECKING:
 _USAGE_SECONDS: Final = 5.0
 # The polling interval for state that no informer reports, such as a master that has stopped.
 _TICK_SECONDS: Final = 1.0
-# The shortest pause between two publications, and the longest that throttling adds.
+# `_throttle` always pauses this long between two publications.
 _PAUSE_SECONDS_MIN: Final = 0.04
+# It waits at most this much longer if the overview has used too much CPU time.
 _PAUSE_SECONDS_MAX: Final = 2.0
 # Throttling waits this many seconds for each second of CPU time, which bounds the overview's CPU share.
 _WAIT_FACTOR: Final = 20
@@ -272,7 +274,7 @@ class OverviewPublisher:
     async def _poll_masters(self) -> None:
         # `members` are those of the masters' Raft group. There are none with an external etcd.
         members = self._masters.members()
-        # `views` is for member lists fetched from each master. The overview uses only this master's list.
+        # An empty `views` means that the other masters were not asked for their own lists of members.
         self.master_findings = list(master_findings(members, views={}))
         self.masters = [
             pb.Master(
@@ -283,6 +285,7 @@ class OverviewPublisher:
             )
             for each in sorted(members, key=lambda member: member.name)
         ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
+        # `last_backup` is None if no backups are scheduled.
         if self._masters.last_backup is not None:
             self.backup_time = await self._masters.last_backup()
 

@@ -1,8 +1,9 @@
 """Installs HAProxy over SSH on nodes that have no suitable one, for `orchestra fleet up` and `fleet upgrade`.
 
 A node needs HAProxy to serve Ingresses and Gateways. A "suitable" one is version 2.4 or newer, and is built
-with OpenSSL and PCRE. The user's computer downloads HAProxy from Debian's archive, and caches it on disk.
-`show_step` replaces a host's progress line on the terminal, and `show_note` prints a line that stays.
+with OpenSSL and PCRE. The user's computer downloads it from Debian's package repository, and packs it into an
+archive (a .tar.gz file) that it caches on disk. `show_step` replaces a host's progress line on the terminal,
+and `show_note` prints a line that stays.
 """
 
 from orchestra.base.errors import OrchestraError
@@ -15,10 +16,10 @@ from orchestra.hosts.services.layout import AGENT
 
 
 async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
-    """Installs Debian's newest HAProxy on a node that has no suitable one, or updates the one it installed.
+    """Installs Debian's newest HAProxy on a node that has no suitable one, or got one from an earlier call.
 
-    `bundles` downloads and packs the HAProxy archive, and the module `releases` unpacks it on the host.
-    A cluster works without HAProxy, so a failure is only a warning. Raises: Unreachable if SSH fails.
+    `bundles` builds the archive, and the module `releases` unpacks it on the host. A cluster works without
+    HAProxy, so a failure is only a warning. Raises: Unreachable if SSH fails.
     """
     # Only hosts with the role AGENT are nodes.
     if AGENT not in remote.host.roles:
@@ -37,7 +38,7 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
             return
         # The CPU architecture of the host's programs, which may be 32-bit on a 64-bit kernel.
         architecture = remote.facts.user_arch
-        # If the download fails, a host without an archive gets an older one from the cache on this computer.
+        # For a first installation, an older archive from this computer's cache is used if the download fails.
         archive = await bundles.haproxy(architecture, may_be_old=not installed)
         if archive.name != installed:
             remote.show_step("copying HAProxy")

@@ -17,14 +17,14 @@ from orchestra.aio.rpc.http2.certificates import cause_of
 from orchestra.base.system.portability import socket_error_message
 from orchestra.images.distribution.errors import RegistryError
 
-_PORT: Final = 1080
+_DEFAULT_PORT: Final = 1080
 
 
 def connector(proxy: URL) -> aiohttp.BaseConnector:
     """Returns a connector that sends all requests of an aiohttp session through the proxy."""
     return aiohttp_socks.ProxyConnector(
         host=proxy.host or "",
-        port=proxy.port or _PORT,
+        port=proxy.port or _DEFAULT_PORT,
         username=proxy.user,
         password=proxy.password,
         rdns=True,
@@ -34,7 +34,7 @@ def connector(proxy: URL) -> aiohttp.BaseConnector:
 @contextlib.contextmanager
 def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
     """Turns the errors of the SOCKS connector, which are not aiohttp's own, into RegistryError."""
-    name = f"the proxy {proxy.host}:{proxy.port or _PORT}"
+    name = f"the proxy {proxy.host}:{proxy.port or _DEFAULT_PORT}"
     through = f"cannot connect to {server.host}:{server.port} through {name}"
     try:
         yield
@@ -50,5 +50,5 @@ def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
     except aiohttp.ClientOSError as error:
         if not isinstance(error.__cause__, ssl.SSLError):
             raise
-        tls_failure = cause_of(error.__cause__, server_side=False)
-        raise RegistryError(f"{through}: {tls_failure}") from error
+        tls_message = cause_of(error.__cause__, server_side=False)
+        raise RegistryError(f"{through}: {tls_message}") from error

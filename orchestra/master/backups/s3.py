@@ -24,9 +24,9 @@ _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
 # The size of one part of a multipart upload, which is read into memory. S3 allows at most 10,000 parts.
 PART_BYTES = 16 << 20
 _PARTS_MAX = 10_000
-# Limits on the listing of a folder: the number of pages, and the size of one response.
+# The most pages in the listing of a folder, and the size limit of an XML response, such as one page.
 _PAGES_MAX = 200
-_PAGE_BYTES_MAX = 8 << 20
+_XML_BYTES_MAX = 8 << 20
 # The advice that is added to the message for each of S3's error codes.
 _REMEDIES = {
     "InvalidAccessKeyId": "check the access key",
@@ -162,9 +162,9 @@ def _parse_listing(body: bytes) -> tuple[dict[str, int], str]:
 
 
 async def _read_body(response: aiohttp.ClientResponse) -> bytes:
-    """Reads the body of a response, and stops once it has _PAGE_BYTES_MAX bytes."""
+    """Reads the body of a response, and stops once it has _XML_BYTES_MAX bytes."""
     body = bytearray()
-    while len(body) < _PAGE_BYTES_MAX:
+    while len(body) < _XML_BYTES_MAX:
         chunk = await response.content.readany()
         if not chunk:
             break
@@ -190,9 +190,9 @@ async def open_bucket(address: BucketAddress) -> AsyncIterator[Bucket]:
         tls = ssl.create_default_context(cafile=address.ca_file or None)
     except OSError as error:
         raise OrchestraError(f"--s3-ca-file: {address.ca_file} is no file with a certificate") from error
-    # Verify as curl does, under every Python version. STRICT, the default from 3.13 on, refuses a CA
-    # certificate without the extension keyUsage, which a plain `openssl req -x509` leaves out. PARTIAL_CHAIN
-    # lets an intermediate CA's certificate be trusted without its root.
+    # Use the same flags under every Python version. STRICT, the default from 3.13 on, is turned off: it
+    # refuses a CA certificate without the extension keyUsage, which a plain `openssl req -x509` leaves out.
+    # PARTIAL_CHAIN lets an intermediate CA's certificate be trusted without its root.
     tls.verify_flags = tls.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=_TIMEOUT) as session:
         yield Bucket(S3Client(session, address.endpoint, credentials=credentials), address)

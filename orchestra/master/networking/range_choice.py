@@ -31,12 +31,12 @@ def _candidates(flag: str, version: int) -> Iterator[Network]:
     """
     if flag == _PODS:
         second_octets = [*range(244, 255), *range(192, 244)]
-        length = 56
+        ipv6_length = 56
     else:
         second_octets = list(range(96, 160))
-        length = 112
+        ipv6_length = 112
     for number in second_octets:
-        yield ip_network(f"10.{number}.0.0/16" if version == 4 else f"fd00:10:{number}::/{length}")
+        yield ip_network(f"10.{number}.0.0/16" if version == 4 else f"fd00:10:{number}::/{ipv6_length}")
     if version == 4:
         if flag == _PODS:
             yield ip_network("10.160.0.0/16")
@@ -88,7 +88,8 @@ def choose(
 def _growth_limit(block: Network, obstacles: Sequence[Network]) -> Network:
     """Returns the widest private range around a pod range that overlaps none of the `obstacles`."""
     # A range in 172.16.0.0/12 must not grow beyond /12, since the addresses around that block are public.
-    widest = 12 if block[0].packed[0] == 172 else _WIDEST[block.version]
+    first_octet = block[0].packed[0]
+    widest = 12 if first_octet == 172 else _WIDEST[block.version]
     while block.prefixlen > widest and not any(map(block.supernet().overlaps, obstacles)):
         block = block.supernet()
     return block

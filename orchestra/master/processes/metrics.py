@@ -11,9 +11,9 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.master.processes.shared_state import CONTROLLERS, STORE
 
 # Metrics that describe the whole master are taken from one process. This maps a prefix of their names to that
-# process: STORE is the parent process, which runs the key-value store (Orchestra's etcd), and CONTROLLERS is
-# its child that runs the controllers and the scheduler. The first matching prefix counts. If that process has
-# not reported the metric, it is taken from the first process that has.
+# process, and the first matching prefix counts. If the process has not reported the metric, it is taken from
+# the first process that has. STORE is the parent process, which runs the key-value store (Orchestra's etcd).
+# CONTROLLERS is its child that runs the controllers and the scheduler.
 _SOURCE_PROCESS_BY_PREFIX: Final = {
     "orchestra_store_unavailable": CONTROLLERS,
     "orchestra_store_": STORE,

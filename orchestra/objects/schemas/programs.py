@@ -30,7 +30,7 @@ class CompiledValidationRule(NamedTuple):
     program: cel.Program | str
     # The same for `messageExpression`. None if the rule has none, or if `program` is an error.
     message: cel.Program | str | None
-    # The rule's `fieldPath`, split into its components: where a failure is reported, relative to the node.
+    # The rule's `fieldPath` as a tuple of field names: where a failure is reported, relative to the node.
     field_path_steps: Path
 
     @property
@@ -51,6 +51,7 @@ def compiled_rules(
 
     is_root: the node is the custom object's root schema, so `self` also has apiVersion, kind and metadata.
     """
+    # A dict, so that the rules can be cached for both values of `is_root`.
     cache: dict[bool, tuple[CompiledValidationRule, ...]] = node.compiled_rules or {}
     if is_root not in cache:
         of_type = self_type(node, is_root)
@@ -61,7 +62,7 @@ def compiled_rules(
 
 
 def steps_to_compile(root: SchemaNode) -> int:
-    """Returns the steps needed for a schema's uncompiled rules, so that too many can be refused up front."""
+    """Returns the cost of compiling a schema's uncompiled rules, so that too many can be refused up front."""
     seen = {root}
     pending = [root]
     for node in pending:
@@ -102,7 +103,7 @@ def _compile(
             rule.message_expression, cel.STRING, error_prefix, "messageExpression must evaluate to a string"
         )
     try:
-        field_path, _ = resolve_field_path(node, rule.field_path)
+        field_path, _field_schema = resolve_field_path(node, rule.field_path)
     except ValueError:
         # `checks/costs.py` reports an invalid fieldPath when the definition is written.
         field_path = ()

@@ -20,8 +20,8 @@ from orchestra.base.records import dataclass
 _FIELD = re.compile(r"(?:\\.|[^\s.\[\]{}()'\"=<>!,|&])+")
 # The text within `?(` and `)`: the left operand, and optionally an operator and the right operand.
 _FILTER = re.compile(r"^\s*(.+?)\s*(?:(==|!=|<=|>=|<|>)\s*(.+?)\s*)?$", re.S)
-_DEPTH_MAX = 64
-_TEMPLATE_MAX = 64 * 1024
+_RANGE_DEPTH_MAX = 64
+_TEMPLATE_LENGTH_MAX = 64 * 1024
 
 
 @dataclass(slots=True)
@@ -65,7 +65,7 @@ class _Reader:
     def template(self, in_range: bool = False, depth: int = 0) -> list[_Node]:
         """Parses nodes up to the end of the text or, with `in_range`, up to the matching `{end}`."""
         nodes: list[_Node] = []
-        if depth > _DEPTH_MAX:
+        if depth > _RANGE_DEPTH_MAX:
             raise self.fail("ranges are nested too deep")
         while self.position < len(self.text):
             start = self.text.find("{", self.position)
@@ -237,6 +237,7 @@ def _parse_operand(text: str, template: str) -> Path:
 
 
 def _members(value: Any) -> Collection[Any]:
+    """Returns the values of an object or the items of an array. A scalar has none."""
     if isinstance(value, dict):
         return value.values()
     return value if isinstance(value, list) else ()
@@ -334,8 +335,8 @@ class Template:
     """A parsed template."""
 
     def __init__(self, text: str) -> None:
-        if len(text) > _TEMPLATE_MAX:
-            raise UsageError(f"the jsonpath is longer than {_TEMPLATE_MAX} characters")
+        if len(text) > _TEMPLATE_LENGTH_MAX:
+            raise UsageError(f"the jsonpath is longer than {_TEMPLATE_LENGTH_MAX} characters")
         self._nodes = _Reader(text).template()
 
     def fill(self, data: Any) -> str:

@@ -1,7 +1,7 @@
 """The `Store` protocol: a key-value store with etcd's range, txn, watch, lease and compact operations.
 
-The storage of API objects, informers and controllers use only this protocol. So they work the same on the
-Raft store that is built into the control plane servers, on an external etcd cluster, and in memory.
+Informers, controllers and the code that stores API objects use only this protocol. So they work the same on
+the Raft store that is built into the control plane servers, on an external etcd cluster, and in memory.
 `orchestra.store.mvcc.model` defines the requests and results. A "revision" is the store's global counter of
 writes, as in etcd.
 

@@ -4,7 +4,7 @@ The decision depends on the number of revisions and the bytes in the history, ne
 calls `plan_compaction`, and proposes the resulting command to the log.
 
 The history has one event for each change of a key since `compact_revision`, the revision of the last
-compaction.
+compaction. Its `value_bytes` is the total size of the values in these events.
 """
 
 from orchestra.base.records import dataclass

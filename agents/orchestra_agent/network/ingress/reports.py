@@ -4,7 +4,7 @@ The proxy serves "routes": the routing rules of Ingresses and of the Gateway API
 the proxy, such as port 80 for Ingresses. If its port is not available on the node, the front is either
 unserved or moved to a substitute port, such as 8080. A `PortAssignment` has three dicts, keyed by the fronts'
 names: `listening` has a tuple of (host, port) pairs for each front, and the first pair's port is the one
-reported. `unserved` and `moved` have the reasons. This module does no I/O.
+reported. `unserved` and `moved` have the reason for each such front, as in "cannot listen on port 80: …".
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,6 +25,7 @@ def report_of(assignment: PortAssignment, refused: Mapping[str, str]) -> routes.
 
 
 def _node_event(event_type: str, reason: str, message: str) -> RecordEvent:
+    """Returns an Event that concerns no container."""
     return RecordEvent(event_type, reason, message, container="")
 
 

@@ -54,12 +54,12 @@ class ServiceCatalog:
         return self._slices.get(key, {}).values()
 
     def scales_to_zero(self, key: ServiceKey) -> bool:
-        """Whether a Service's workload uses Orchestra's scale-to-zero feature, even if it has pods now."""
-        # An annotation on the Service's EndpointSlices says so.
+        """Whether Orchestra scales a Service's workload to zero replicas whenever it is idle."""
+        # `service_may_sleep` reads this from an annotation on the EndpointSlices.
         return self.service(key) is not None and service_may_sleep(self.slices(key))
 
     def is_asleep(self, key: ServiceKey) -> bool:
-        """Whether a Service scales to zero and has no ready endpoint, so that new connections must wait."""
+        """Whether a Service scales to zero and has no ready endpoint, so that connections wait for a pod."""
         return self.service(key) is not None and is_asleep(self.slices(key))
 
     def set_service(self, service: core.Service) -> None:

@@ -21,7 +21,7 @@ _FORMAT_SECONDS = 900
 # A device counts as blank if this many bytes at both ends are zero. File systems, RAID and LUKS put their
 # signatures there.
 _BLANK_BYTES = 4 << 20
-# Two pods of one claim may start at the same time, and must not both format its device.
+# Two pods that share a PersistentVolumeClaim may start at the same time, and must not both format its device.
 _FORMATTING = threading.Lock()
 
 
@@ -87,6 +87,7 @@ class SystemMounts:
 
 
 def _run(command: Sequence[str], seconds: int) -> None:
+    """Runs a program for a volume, with a timeout of `seconds`. Raises: VolumeFailure."""
     try:
         process = subprocess.Popen(
             command,

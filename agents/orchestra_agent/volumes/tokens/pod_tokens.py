@@ -57,7 +57,7 @@ class PodTokens:
     spawner_root: the prefix that turns a path in the spawner's mount namespace into one that the agent can
     open. It is "" if the spawner has no mount namespace of its own, and so cannot mount a tmpfs.
     addresses_for_pod: takes the masters' addresses, and replaces those that the pod cannot reach, such as a
-    loopback address of the node.
+    loopback address of the node. The default leaves them unchanged.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class PodTokens:
         self._changed = changed
         self._warn = warn
         self._addresses_for_pod = addresses_for_pod
-        self._is_automatic = pod.spec.automountServiceAccountToken or not pod.spec.HasField(
+        self._automounts = pod.spec.automountServiceAccountToken or not pod.spec.HasField(
             "automountServiceAccountToken"
         )
         # The tokens of projected volumes, by audience and expirationSeconds.
@@ -107,7 +107,7 @@ class PodTokens:
 
     def start(self) -> None:
         """Starts the background task that fetches and renews the tokens, if the pod gets any."""
-        needs_tokens = self._is_automatic or list(projected_tokens(self._pod))
+        needs_tokens = self._automounts or list(projected_tokens(self._pod))
         if self._node.identity is None or is_static(self._pod) or not needs_tokens:
             self.first_attempt_done.set()
         elif self._task is None:
@@ -158,9 +158,8 @@ class PodTokens:
                 seconds = await self._fetch_all(identity, identity.tls)
             except (CallError, OSError) as error:
                 why = error.cause if isinstance(error, CallError) else str(error)  # `cause` is a short text.
-                if why != self._failure_reason and (
-                    not isinstance(error, CallError) or error.code is Code.NOT_FOUND
-                ):
+                deserves_event = not isinstance(error, CallError) or error.code is Code.NOT_FOUND
+                if deserves_event and why != self._failure_reason:
                     self._warn(f"the pod has no token of its ServiceAccount: {why}")
                 self._failure_reason = why
                 self._fetched_with_state = None
@@ -173,12 +172,15 @@ class PodTokens:
     async def _fetch_all(self, identity: NodeIdentity, tls: Tls) -> int:
         """Fetches all tokens. Returns the shortest lifetime among them, in seconds."""
         shortest = TOKEN_SECONDS
-        if self._is_automatic:
-            is_implicit = not self._pod.spec.HasField("automountServiceAccountToken")
+        if self._automounts:
+            account_decides = not self._pod.spec.HasField("automountServiceAccountToken")
             try:
-                # This takes the token that a master may have sent along with the pod, which saves a request.
+                # A master may have sent a token along with the pod, which saves a request. That token is
+                # discarded if `identity.state` has changed since.
                 token = self._node.take_offered(self._pod.metadata.uid, identity.state)
-                token = token or (await self._request_token(identity, automatic=is_implicit)).token.encode()
+                if not token:
+                    answer = await self._request_token(identity, account_decides=account_decides)
+                    token = answer.token.encode()
             except CallError:
                 self._write_automounted_files(identity, tls, self._read(service_account_files.TOKEN) or b"")
                 raise
@@ -186,7 +188,7 @@ class PodTokens:
                 self._write_automounted_files(identity, tls, token)
             else:
                 # The master answers with no token if the ServiceAccount has turned automounting off.
-                self._is_automatic = False
+                self._automounts = False
                 self.folder = None
         for projection in projected_tokens(self._pod):
             seconds = max(projection.expirationSeconds or TOKEN_SECONDS, TOKEN_SECONDS_MIN)
@@ -203,11 +205,11 @@ class PodTokens:
         self,
         identity: NodeIdentity,
         *,
-        automatic: bool = False,
+        account_decides: bool = False,
         audiences: Iterable[str] = (),
         expiration_seconds: int = 0,
     ) -> pb.TokenResponse:
-        """Requests a token. With `automatic`, the ServiceAccount's automountServiceAccountToken decides."""
+        """Requests a token. With `account_decides`, a ServiceAccount that disables automounting gets none."""
         # `identity.calls` is the gRPC stub of the current connection to a master.
         if identity.calls is None:
             raise CallError(Code.UNAVAILABLE, "no master has been reached")
@@ -217,7 +219,7 @@ class PodTokens:
             service_account=account_of(self._pod),
             pod=metadata.name,
             pod_uid=metadata.uid,
-            automatic=automatic,
+            automatic=account_decides,
             audiences=audiences,
             expiration_seconds=expiration_seconds,
         )

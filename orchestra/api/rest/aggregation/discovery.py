@@ -40,8 +40,8 @@ def merge_groups(
 
         GROUP_ORDER is the order in which Kubernetes lists its own groups.
         """
-        # `priorities` returns (groupPriorityMinimum, versionPriority) from the APIService of that name, or
-        # fixed values for a built-in API or one without an APIService.
+        # `priorities` takes the name of an APIService, such as "v1.example.com", and returns its
+        # (groupPriorityMinimum, versionPriority). A built-in API, or one with no APIService, has defaults.
         highest = max(priorities(f"{version}.{name}", services)[0] for version in groups[name])
         return -highest, (*GROUP_ORDER, name).index(name), name
 

@@ -4,10 +4,10 @@
 timer for the next scheduled time. A *notice* is the type, reason and message of an Event that the plan wants
 recorded, such as a warning about missed start times.
 
-A Key is a CronJob's (namespace, name), and a reconcile returns DONE if it asks for no requeue. `OwnWrites` is
-the controller's API client. It remembers the writes for each key, so that the next reconcile can wait until
-the informers show them. Its `mutate` applies a function to the newest version of an object, and writes the
-result. `unless_gone` awaits a write, and returns None if the object has been deleted or replaced meanwhile.
+A Key is a CronJob's (namespace, name). DONE is the result of a reconcile that needs no requeue. `OwnWrites`
+is the controller's API client. It remembers the writes for each key, so that the next reconcile can wait
+until the informers show them. Its `mutate` applies a function to the newest version of an object, and writes
+the result. `unless_gone` awaits a write, and returns None if the object was deleted or recreated meanwhile.
 """
 
 from collections.abc import Sequence
@@ -129,7 +129,7 @@ class CronJobsReconciler:
             live.status.active.extend(kept)
 
         if jobs.finished_condition(job) is None:
-            # The next reconcile would otherwise report a replaced Job as missing.
+            # Without this, the next reconcile would record a MissingJob event for the deleted Job.
             await unless_gone(self._writes.mutate(key, cron, remove_from_active, subresource="status"))
 
     async def _create(self, cron: batch.CronJob, job: batch.Job) -> None:

@@ -34,12 +34,12 @@ def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCer
     """
     leaf = x509.load_pem_x509_certificate(checked.certificate.pem)
     serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
-    keys = (
+    authority_key_ids = (
         it.value.key_identifier for it in leaf.extensions if isinstance(it.value, x509.AuthorityKeyIdentifier)
     )
     # The certificate's ID in RFC 9773, §4.1: the authority key identifier and the serial number. Each is
     # normally at most 20 bytes long, so the cut at 64 only limits the ID of an abnormal certificate.
-    renewal_id = f"{_base64((next(keys, None) or b'')[:64])}.{_base64(serial[:64])}"
+    renewal_id = f"{_base64((next(authority_key_ids, None) or b'')[:64])}.{_base64(serial[:64])}"
     return CurrentCertificate(
         checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, renewal_id
     )
@@ -68,9 +68,9 @@ def secret_with_certificate(
 ) -> core.Secret:
     """Returns the Secret with a new certificate.
 
-    `key` is the Secret's namespace and name, and `before` is the existing Secret. `root` becomes `ca.crt`.
-    The Secret has no owner reference, so an Ingress that is deleted and created again needs no new
-    certificate.
+    `key` is the Secret's namespace and name, and `before` is the existing Secret. `root` is the root CA's
+    certificate, for `ca.crt`. The Secret has no owner reference, so an Ingress that is deleted and created
+    again needs no new certificate.
     """
     new = core.Secret(metadata=meta.ObjectMeta(namespace=key[0], name=key[1]), type="kubernetes.io/tls")
     secret = new if before is None else copy_of(before)

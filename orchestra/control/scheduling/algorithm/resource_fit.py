@@ -10,9 +10,9 @@ two logs of the view: `changes` has every node that changed or gained or lost a 
 the changes that may have made room. A log's `position` is its current end. Its `changed_since` returns the
 numbers of the nodes logged after a position, or None if all nodes have to be treated as changed.
 
-The "work budget" limits how long the scheduler computes without yielding to the event loop. `spend` takes
-the estimated microseconds of a step. When the budget runs out, it raises DecisionPaused, and the scheduler
-resumes later.
+The "work budget" limits how long the scheduler computes without yielding to the event loop. Its `spend` takes
+the cost of a step in `units`, which are estimated microseconds. When the budget runs out, `spend` raises
+DecisionPaused, and the scheduler resumes later.
 """
 
 from collections import OrderedDict
@@ -108,8 +108,8 @@ class CapacityCache:
     def find_node(self, among: NodeSet, start: int = 0) -> NodeView | None:
         """Returns a node with room from `among`, or None.
 
-        It tries the highest node numbers below `start` first: for 5 nodes and `start=2`, in the order
-        1, 0, 4, 3, 2.
+        `start` breaks the tie if several have room. The search goes down from the node number below `start`,
+        and wraps around: for 5 nodes and `start=2`, the order is 1, 0, 4, 3, 2.
         """
         if self.full:
             among &= ~self.full

@@ -41,7 +41,7 @@ SCALE_TO_ZERO_KINDS: Final[tuple[Kind[ScalableObject], ...]] = (
 _IDLE_NS_MIN: Final = 10 * NS_PER_MS
 # `lazy_pattern` is like `re.compile`, but compiles at the first use.
 _DAYS: Final = lazy_pattern(r"([0-9]{1,5})d(.*)")
-_ADVICE: Final = "put it into metadata.annotations of"
+_MISPLACED_ADVICE: Final = "put it into metadata.annotations of"
 _WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationController"
 
 
@@ -91,7 +91,7 @@ def scale_to_zero_warnings(
         target = f"the {kind.kind} itself"
     else:
         target = "the workload behind the Service" if kind is SERVICE else _WORKLOADS
-    misplaced = f"it has no effect here: {_ADVICE} {target}"
+    misplaced = f"it has no effect here: {_MISPLACED_ADVICE} {target}"
     for key in _keys_like_sleep_after(obj.metadata.annotations):
         if kind not in SCALE_TO_ZERO_KINDS:
             yield Violation(f"metadata.annotations[{key}]", misplaced)
@@ -112,7 +112,7 @@ def _keys_like_sleep_after(keys: Mapping[str, str]) -> list[str]:
     similar = []
     for key in keys:
         domain, _, name = key.lower().rpartition("/")
-        # Few keys pass this test, so difflib is rarely imported and its slow comparison rarely runs.
+        # Few keys have these prefixes, so difflib is rarely imported and its slow comparison rarely runs.
         if name.startswith("sl") and (not domain or domain.startswith("orch")):
             from difflib import SequenceMatcher
 

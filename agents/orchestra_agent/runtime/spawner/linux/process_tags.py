@@ -6,7 +6,7 @@ Linux 2.4.25, which fork and exec pass on, and which any process may lower. So a
 found even after a crash of the spawner, the process that starts the node's containers.
 
 - The soft limit is the counter.
-- The hard limit is the "node mark": a 31-bit hash of the node tag, which itself may be too large for a limit.
+- The hard limit is the "node mark", a 31-bit hash of the node tag. The full node tag may not fit in a limit.
 
 The hash cannot be reversed, so a tag cannot be read back from a process. Processes are compared by their
 "mark" instead, which is `node_mark << COUNTER_BITS | counter`.
@@ -51,8 +51,8 @@ def limits_of(tag: int) -> tuple[int, int]:
 
 def mark_of(tag: int) -> int:
     """Returns the mark that `tagged_processes` reports for a process with this tag."""
-    counter, node = limits_of(tag)
-    return node << COUNTER_BITS | counter
+    counter, node_mark = limits_of(tag)
+    return node_mark << COUNTER_BITS | counter
 
 
 def mark_from(soft: int, hard: int) -> int:
@@ -148,8 +148,8 @@ def members(tag: int) -> list[int]:
 
 def leftovers(node_tag: int) -> list[int]:
     """Returns the pids of the running processes of all containers of one node."""
-    node = _node_mark(node_tag)
-    return [pid for pid, mark in tagged_processes() if mark >> COUNTER_BITS == node]
+    node_mark = _node_mark(node_tag)
+    return [pid for pid, mark in tagged_processes() if mark >> COUNTER_BITS == node_mark]
 
 
 def kill(pid: int, tag: int, signal_number: int = signal.SIGKILL) -> None:
@@ -164,6 +164,7 @@ def kill(pid: int, tag: int, signal_number: int = signal.SIGKILL) -> None:
     try:
         soft, hard = _limits(pid)
         mark = mark_from(soft, hard)
+        # For a node tag, look for the node mark in a container's mark, and in the spawner's soft limit.
         if mark == mark_of(tag) or _node_mark(tag) in (mark >> COUNTER_BITS, soft):
             syscalls.pidfd_send_signal(fd, signal_number)
     except OSError:

@@ -15,10 +15,9 @@ CLONE_NEWNS = 0x00020000
 CLONE_NEWCGROUP = 0x02000000
 CLONE_NEWUTS = 0x04000000
 CLONE_NEWIPC = 0x08000000
+CLONE_NEWUSER = 0x10000000
 CLONE_NEWPID = 0x20000000
 CLONE_NEWNET = 0x40000000
-
-CLONE_NEWUSER = 0x10000000
 
 MS_RDONLY = 0x1
 MS_NOSUID = 0x2
@@ -91,6 +90,7 @@ _capabilities = ctypes.create_string_buffer(24)
 
 
 def _check(result: int, what: str) -> None:
+    """Raises OSError for the current errno if `result` is negative."""
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, f"{what}: {os.strerror(number)}")
@@ -186,7 +186,7 @@ def map_ids(fd: int, user_namespace: int) -> None:
     """Turns `fd`, from `clone_mount`, into an ID-mapped mount. See mount_setattr(2).
 
     `user_namespace` is a file descriptor. Processes in that namespace then see each file with the owner that
-    it has on the disk, such as uid 1000. If a mount below `fd` does not support this, only `fd` is changed.
+    it has on the disk, such as uid 1000. The mounts below `fd` are included only if all of them support it.
     """
     attributes = struct.pack("QQQQ", _MOUNT_ATTR_IDMAP, 0, 0, user_namespace)
     for flags in (_AT_EMPTY_PATH | _AT_RECURSIVE, _AT_EMPTY_PATH):
@@ -280,7 +280,7 @@ def change_mount(mount_point: str, *, add: int = 0, clear: int = 0) -> None:
 
 
 def _set_attributes(mount_point: str, add: int, clear: int, flags: int) -> bool:
-    """Calls mount_setattr(2), and returns whether it has succeeded."""
+    """Calls mount_setattr(2), and returns whether it has succeeded. `flags` is 0 or _AT_RECURSIVE."""
     attributes = struct.pack("QQQQ", add, clear, 0, 0)
     path = ctypes.c_char_p(os.fsencode(mount_point))
     arguments = ctypes.c_long(_AT_FDCWD), path, flags, attributes, ctypes.c_size_t(32)
