@@ -3,6 +3,8 @@
 `master_handler.py` asks for the Register message that opens a session (the agent's stream to the master), and
 for heartbeats. `reporter.py` asks for a NodeReport when something has changed. `agent_v1.proto` explains the
 fields. The module `facts` reads the machine's properties, and builds labels and conditions from them.
+
+The "spawner" is the separate process that starts the node's containers. It keeps running if the agent dies.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -59,13 +61,15 @@ class NodeStatus:
         # "namespaces" (NAMESPACES) if containers get Linux namespaces, or "host" if they are plain processes.
         isolation = self._runtime.isolation
         cgroups = self._runtime.cgroups
+        # A random number, stored with the spawner's files in the data directory so that it survives restarts.
+        data_dir_id = SpawnerFiles(settings.data_dir).node_tag()
         message = wire.Register(
             name=settings.name,
             instance=instance,
-            # Says that if this agent dies, the separate process that starts its containers notifies the
-            # master. The master waits briefly for that before it counts the node as lost.
+            # Says that the spawner notifies the master if this agent dies. The master waits briefly for that
+            # before it concludes that the whole machine is down.
             attended=True,
-            # The next three announce requests that this agent supports. The master may ask it to keep
+            # The next three flags announce what this agent supports. The master may ask it to keep
             # reporting the resource usage of certain pods, for HorizontalPodAutoscalers.
             follows_loads=True,
             # The master may send a pod's ServiceAccount token together with the pod.
@@ -74,9 +78,8 @@ class NodeStatus:
             serves_node_logs=True,
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),
-            # `node_tag` is a random number that is stored in the agent's data directory, so it survives
-            # restarts. With it, the master tells a restarted agent from a second one with the same node name.
-            home=str(SpawnerFiles(settings.data_dir).node_tag()),
+            # By `home`, the master tells a restarted agent from a second one with the same node name.
+            home=str(data_dir_id),
             labels=facts.labels(settings.name, isolation, cgroups.version, settings.labels),
             node_info=facts.system_info(isolation),
             pods=pods,
@@ -87,9 +90,9 @@ class NodeStatus:
             images=self._images(self._address.value),
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
-        # This label says whether pods get addresses of their own, or share the node's network.
+        # This label says whether the node has a pod network. Without one, all pods use the node's IP address.
         message.labels[NETWORK_LABEL] = self._network.label
-        # `unsupported` has the reason why the node lacks each feature, or "" if it has the feature.
+        # `unsupported.user_namespaces` is the reason why pods cannot get user namespaces, or "" if they can.
         if not self._runtime.unsupported.user_namespaces:
             message.labels[USER_NAMESPACES_LABEL] = "true"
         # The conditions PodsIsolated and LimitsEnforced (whether cgroups enforce resource limits).

@@ -3,7 +3,7 @@
 `CALLER` holds the current request's caller. `right_to(verb, key)` returns the RBAC permission (`Attributes`)
 that the caller needs for that operation on that key.
 
-In Orchestra the API servers themselves implement etcd. Each is a member of the Raft group that replicates the
+In Orchestra the API servers themselves implement etcd, as the members of a Raft group that replicates the
 key-value store. `Backend` is the interface to this server's member. Its `store` is the local replica, whose
 `machine` (the Raft state machine) holds the keys and leases.
 """
@@ -55,8 +55,8 @@ class LeaseService:
         return pb.LeaseGrantResponse(header=self._headers.at_current_revision(), ID=lease, TTL=ttl_seconds)
 
     async def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
-        # Revoking deletes the lease's keys, and bypasses admission control. So unlike `right_to`,
-        # `right_to_overwrite` requires cluster-admin for the keys of Kubernetes objects and of internal data.
+        # Revoking deletes the lease's keys without admission control. `right_to_overwrite` is like
+        # `right_to`, but always requires cluster-admin for a key that holds a Kubernetes object.
         await self._authorize_keys(request.ID, partial(right_to_overwrite, "delete"))
         await self._store.lease_revoke(request.ID)
         return pb.LeaseRevokeResponse(header=self._headers.at_current_revision())

@@ -1,8 +1,7 @@
 """Paging of gRPC responses, so that each fits into the 4 MiB that gRPC libraries accept by default.
 
-This is for Orchestra's own gRPC API. Its method for listing API objects, such as pods, always pages. Its
-other methods that return lists page only if the request has a `limit`, because older clients expect the whole
-list.
+This is for Orchestra's own gRPC API. The methods that use `wants_pages` or `page_of` page only if the request
+has a `limit`, because older clients expect the whole list.
 """
 
 import zlib

@@ -25,7 +25,7 @@ def describe(
     printer = printer_of(kind_of(obj))
     out = Description(now_ns)
     printer.describe(out, obj, related)
-    # Whether this kind's description ends with an Events section: "always", "if any" (exist) or "never".
+    # When this kind's description ends with an Events section: "always", "never" or "if any" events exist.
     when = printer.describes_events
     if events is not None and (when == "always" or (when == "if any" and events)):
         out.events(events)

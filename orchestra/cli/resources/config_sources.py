@@ -21,13 +21,13 @@ from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.validation.config_data import BYTES_MAX  # The size limit of a ConfigMap or Secret.
 from orchestra.pb import core
 
-# Replaces five hex digits, so that a hash cannot spell an offensive word. Source: kubectl's pkg/util/hash.
+# As in kubectl's pkg/util/hash: replaces vowels and digits that resemble them, so a hash spells no bad word.
 _HASH_LETTERS = str.maketrans("013ae", "ghkmt")
 _HASH_LENGTH = 10
 
 
 @dataclass(slots=True)
-class Content:
+class _CollectedValues:
     """The values of a ConfigMap or a Secret that have been collected so far, by key."""
 
     # "ConfigMap" or "Secret", for error messages.
@@ -60,19 +60,19 @@ def collect_values(
     """
     if env_files and (literals or files):
         raise UsageError("from-env-file cannot be combined with from-file or from-literal")
-    content = Content(kind_name)
+    collected = _CollectedValues(kind_name)
     for source in files:
         for key, path in _file_entries(source, warn):
-            content.add(key, read_file(path))
+            collected.add(key, read_file(path))
     for literal in literals:
         key, equals, value = literal.partition("=")
         if not key or not equals:
             raise UsageError("invalid literal source, expected key=value")
-        content.add(key, value.encode("utf-8", "surrogateescape"))
+        collected.add(key, value.encode("utf-8", "surrogateescape"))
     for name in env_files:
         for key, text in _read_env_file(name, environment):
-            content.add(key, text.encode())
-    return content.values
+            collected.add(key, text.encode())
+    return collected.values
 
 
 def read_file(path: str) -> bytes:

@@ -4,6 +4,5 @@ Examples are a finished rollout (`readiness.py`) and a drained node (`draining.p
 which watches objects until a condition holds.
 
 The command line, the code that runs a whole cluster on one machine, the benchmarks and the tests share this
-package. It reports progress to callbacks and prints nothing. `orchestra.client` does not import it, and it is
-not part of the documented API.
+package. It reports progress to callbacks and prints nothing. It is not part of the client's documented API.
 """

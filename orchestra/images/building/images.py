@@ -88,17 +88,17 @@ class ImageTree(NamedTuple):
         if not self.images:
             return self
         index = Index(media_type="", manifests=tuple(each.descriptor for each in self.images))
-        # `node.kernel` is the platform of the node's kernel, such as linux/arm64. `choose` returns the best
-        # entry for that platform, and skips those that need a Python or a C library that `node` lacks.
+        # `node.kernel` is the kernel's platform, which can be 64-bit where `node.platform` is 32-bit.
+        # `choose` returns the best entry for it, and skips those whose Python or C library `node` lacks.
         entry = index.choose(platform=node.kernel, node=node)
         return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 
     async def config(self) -> dict[str, Any]:
         """Returns the config of an image that is no index. Raises: OrchestraError, OSError."""
-        own = self.blobs[0]
-        if own.descriptor.media_type not in media_types.CONFIGS or own.descriptor.size > MANIFEST_BYTES_MAX:
+        blob = self.blobs[0]
+        if blob.descriptor.media_type not in media_types.CONFIGS or blob.descriptor.size > MANIFEST_BYTES_MAX:
             raise FormatError("it is not a container image")
-        data = await own.get()
+        data = await blob.get()
         config_json = data if isinstance(data, bytes) else data.read_bytes()
         return load_object(config_json, what="its config", bytes_max=MANIFEST_BYTES_MAX)
 
@@ -115,17 +115,20 @@ def descriptor_of(media_type: str, data: bytes) -> Descriptor:
 
 def image_of(config: bytes, layers: Sequence[Blob]) -> ImageTree:
     """Returns the image made of a config and its layers, which are given lowest first."""
-    own = Blob(descriptor_of(media_types.OCI_CONFIG, config), config)
+    config_blob = Blob(descriptor_of(media_types.OCI_CONFIG, config), config)
     # `document` returns a descriptor in its JSON form.
-    parts = {"config": own.descriptor.document(), "layers": [each.descriptor.document() for each in layers]}
-    return _image(media_types.OCI_MANIFEST, parts)._replace(blobs=[own, *layers])
+    parts = {
+        "config": config_blob.descriptor.document(),
+        "layers": [each.descriptor.document() for each in layers],
+    }
+    return _image(media_types.OCI_MANIFEST, parts)._replace(blobs=[config_blob, *layers])
 
 
 def index_of(images: Sequence[ImageTree], annotations: Mapping[str, str] | None = None) -> ImageTree:
     """Returns an index of images, whose descriptors name their platforms."""
     parts = {"manifests": [each.descriptor.document() for each in images]}
-    notes = {"annotations": dict(annotations)} if annotations else {}
-    return _image(media_types.OCI_INDEX, parts | notes)._replace(images=images)
+    optional_parts = {"annotations": dict(annotations)} if annotations else {}
+    return _image(media_types.OCI_INDEX, parts | optional_parts)._replace(images=images)
 
 
 def _image(media_type: str, parts: Mapping[str, object]) -> ImageTree:

@@ -1,8 +1,8 @@
 """The HTTP front end of the image registry that the masters (the control plane servers) run.
 
-`service.py` loads this module with the first request. `RegistryServer` has each request authenticated and
-authorized by the master's `gate`, runs its handler from `routes.py`, and turns errors into the JSON format of
-the OCI distribution specification.
+`service.py` loads this module with the first request. `RegistryServer` passes each request to the master's
+access control (the `gate`), runs its handler from `routes.py`, and turns errors into the JSON format of the
+OCI distribution specification.
 """
 
 import errno
@@ -63,8 +63,9 @@ class RegistryServer:
             self._refuse_browsers(request)
             # Why this master cannot serve now, or "" if it can.
             problem = self._service.unavailable_reason()
-            # A client sends this header if it can retry with another master. Without it, the request goes on.
-            header_name, _ = HAS_OTHER_MASTERS
+            # A client sends this header if it can retry with another master. For any other client, this
+            # master attempts the request despite the problem.
+            header_name, _header_value = HAS_OTHER_MASTERS
             if problem and request.header(header_name):
                 raise Unavailable(problem)
             registry_request = RegistryRequest(self._service, request)
@@ -106,6 +107,7 @@ class RegistryServer:
         except OSError as error:
             log.warning("cannot use the disk for images", why=error)
             status = 507 if error.errno == errno.ENOSPC else 500
+            # `pieces` is this master's store of image data, and `master` is this master's name.
             master_name = self._service.pieces.master
             raise RegistryApiError(
                 status, "UNKNOWN", f"the disk of master {master_name}: {error.strerror}"
@@ -123,8 +125,8 @@ class RegistryServer:
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
-        # `request.origin` describes the client's connection, and is not the header Origin.
         has_access_control = self._service.gate.keys.is_secure
+        # `request.origin` describes the client's connection, and is not the header Origin.
         if request.origin.has_tls or not has_access_control:
             return
         try:

@@ -94,8 +94,8 @@ class _CustomObjectEncoder(_Encoder):
 def to_json(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
     """Returns the message as Kubernetes' JSON, without apiVersion and kind.
 
-    fill_required: also writes unset required fields, as 0, "", [], {} or, for a time, null. Without this
-    option, decoding the result returns an equal message.
+    fill_required: also writes unset required fields, as 0, "", [], {} or, for a time, null. If it is False,
+    decoding the result returns an equal message.
     """
     return _encoder_of(schema_of(type(obj)), "required" if fill_required else "set").encode(obj)
 
@@ -218,7 +218,7 @@ def _quantity(value: Any) -> str:
 
 
 def _raw(value: Any) -> Any:
-    # FieldsV1 and RawExtension have one field, which holds the JSON.
+    """Parses the JSON in the only field of a FieldsV1 or RawExtension. Invalid JSON gives {}."""
     encoded = getattr(value, value.DESCRIPTOR.fields[0].name)
     try:
         return loads(encoded, parse_constant=_finite, parse_float=_finite) if encoded else None

@@ -15,7 +15,7 @@ from orchestra.pb import core
 
 ANNOTATION: Final = "orchestra.dev/reboot"
 
-# The stages follow, in order.
+# The values of `Reboot.stage` follow, in order.
 # Waits until no other node is rebooting, no master is down, and this node is ready.
 WAITING = "Waiting"
 # The node is cordoned, and its pods are being evicted.
@@ -59,7 +59,7 @@ class Reboot:
     ready: dict[str, int] = field(default_factory=dict)
 
     def at(self, stage: str, now: int, message: str = "") -> "Reboot":
-        """Returns a copy that has entered `stage` at the time `now`."""
+        """Returns a copy that has entered `stage` at `now`. Only DRAINING and REBOOTING keep the cordon."""
         cordoned = self.cordoned and stage in (DRAINING, REBOOTING)
         ready = {} if stage in ENDED else self.ready
         return replace(self, stage=stage, since=now, message=message, cordoned=cordoned, ready=ready)

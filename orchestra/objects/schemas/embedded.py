@@ -59,7 +59,7 @@ def _api_version_problem(text: str) -> str | None:
 def _validate_metadata(errors: FieldErrors, metadata: meta.ObjectMeta) -> None:
     # `path_segment` accepts any name that fits into one segment of a URL's path.
     errors.check("metadata.name", metadata.name, names.path_segment)
-    # These are invalid as names, but fine as prefixes of names.
+    # "." and ".." are invalid as names, but fine as prefixes, to which a random suffix is added.
     if metadata.generateName not in (".", ".."):
         errors.check("metadata.generateName", metadata.generateName, names.path_segment)
     if metadata.namespace:

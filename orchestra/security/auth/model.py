@@ -23,8 +23,8 @@ MASTER_PREFIX: Final = "system:master:"
 LOCAL_PREFIX: Final = "system:local:"
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 
-# The API group that RBAC rules use for Orchestra's own resources, such as the members of the masters' Raft
-# group, and the keys of the etcd-compatible key-value API that masters serve.
+# The API group that RBAC rules use for Orchestra's own resources, such as `members` (of the masters' Raft
+# group) and `keys` (the entries of the etcd-compatible key-value API that masters serve).
 ORCHESTRA_API_GROUP: Final = "orchestra.dev"
 READ_VERBS: Final = frozenset(("get", "list", "watch"))
 # The paths at which masters publish the public keys that verify ServiceAccount tokens.
@@ -81,7 +81,7 @@ def service_account_user(namespace: str, name: str) -> User:
 class Attributes(NamedTuple):
     """The action that a request asks for, and for which the caller needs permission.
 
-    The first three fields identify the type of action, so `[:3]` compares two actions without their objects.
+    The order of the fields matters: `attributes[:3]` is used to compare only the verb, group and resource.
     """
 
     verb: str
@@ -100,7 +100,7 @@ class Attributes(NamedTuple):
     key: str = ""
 
 
-# Only a caller with all rights of cluster-admin is allowed this.
+# Every verb on every resource in every API group. Requiring this means requiring the role cluster-admin.
 EVERYTHING: Final = Attributes("*", "*", "*")
 
 

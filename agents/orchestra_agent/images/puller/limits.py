@@ -1,7 +1,8 @@
 """The limits on unpacking an image layer, which protect the node from hostile archives such as tar bombs.
 
-The size and the number of entries each have an absolute limit, and a limit that grows with the compressed
-size. The second stops a small hostile archive early. The modules of this package enforce the limits.
+A layer's unpacked size and its number of tar entries each have an absolute limit. Each also has a limit that
+grows with the compressed size, which stops a small hostile archive early. The other modules of this package
+enforce the limits.
 """
 
 from typing import Final
@@ -14,6 +15,7 @@ LAYERS_MAX: Final = 500
 # The most directories in one overlay mount, whose options name them all and must fit into one memory page.
 # If an image has more layers, its lowest layers are combined into one directory.
 MOUNTED_LAYERS_MAX: Final = 200
+# The absolute limit of a layer's unpacked size.
 LAYER_BYTES_MAX: Final = 128 << 30
 # A layer may unpack to this many bytes, plus `_EXPANSION_MAX` times its compressed size.
 _BASE_BYTES_ALLOWANCE: Final = 1 << 30

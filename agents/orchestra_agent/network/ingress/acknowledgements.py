@@ -27,15 +27,16 @@ class ProxyProgress:
         self._advanced = asyncio.Event()
         # The tasks of `task_until_applied`, which are kept here because asyncio holds tasks only weakly.
         self._waits: set[asyncio.Task[None]] = set()
-        self._background_steps: set[asyncio.Task[None]] = set()
+        # The running tasks of `finish_in_background`.
+        self._drains: set[asyncio.Task[None]] = set()
 
-    def finish_in_background(self, last_step: Coroutine[Any, Any, None]) -> None:
-        """Runs `last_step` as a background task, and delays acknowledgements until it ends.
+    def finish_in_background(self, drain: Coroutine[Any, Any, None]) -> None:
+        """Runs `drain` as a background task, and delays acknowledgements until it ends.
 
-        The caller passes a coroutine that waits for the proxy's open requests to removed endpoints to finish.
-        Meanwhile, the caller can already apply the next change.
+        `drain` waits until the proxy's open requests to removed endpoints have finished. Meanwhile, the
+        caller can already apply the next change.
         """
-        _start(last_step, self._background_steps)
+        _start(drain, self._drains)
 
     def mark_applied(self, count: int) -> None:
         """Records that the proxy has applied `count` changes, an earlier value of `requested_changes`."""
@@ -51,7 +52,7 @@ class ProxyProgress:
         of the agent is still applying that update, or None. The returned task waits at most 2 s for the
         proxy. If there is no need to wait for the proxy, the result is `other`.
         """
-        if (self._applied_changes == self.requested_changes and not self._background_steps) or self._is_slow:
+        if (self._applied_changes == self.requested_changes and not self._drains) or self._is_slow:
             return other
         return _start(self._wait(self.requested_changes, other), self._waits)
 
@@ -60,8 +61,8 @@ class ProxyProgress:
             async with asyncio.timeout(_WAIT_S):
                 while self._applied_changes < count:
                     await self._advanced.wait()
-                if self._background_steps:
-                    await asyncio.wait(self._background_steps)
+                if self._drains:
+                    await asyncio.wait(self._drains)
         except TimeoutError:
             self._is_slow = True
         if other is not None:

@@ -6,7 +6,7 @@ a front (a listening port), a host name with its rules, or a certificate. This m
 The node agent keeps a gRPC stream to the master, its "session", and receives batches of updates (`Orders`
 messages) on it. Each update (`Order`) adds, replaces or removes one object, such as a pod or a piece. For a
 piece, `order.object.route` is the serialized `Piece`. A session begins with a full list of all objects, whose
-last batch has `Orders.synced` set. The list of pieces ends there too, unless `_is_pending` is set.
+last batch has `Orders.synced` set. A new master may send its pieces after that batch: see `_is_pending`.
 """
 
 from collections import Counter
@@ -31,6 +31,7 @@ class RoutePieces:
         self.certificates: dict[str, bytes] = {}
         # How many hosts refer to each port of a Service.
         self.backends: Counter[ServicePort] = Counter()
+        # All current pieces, serialized as the master has sent them.
         self._encoded: dict[_Key, bytes] = {}
         # The part of a session's full list that has arrived, which takes effect only as a whole. None at
         # other times.

@@ -87,10 +87,10 @@ class ApiServiceDocuments:
         self._task.cancel()
 
     async def _refresh_loop(self) -> None:
-        while await self._is_service_unchanged():
-            # Orchestra can scale an idle server to zero pods, and a call normally scales it up again. A
-            # "routine" call does not: it fails with the cause ASLEEP. So a server is scaled up to fetch
-            # missing documents, but never just to refresh them.
+        while await self._is_api_service_unchanged():
+            # Orchestra can scale an idle server to zero pods, and a call normally scales it up again. A call
+            # that is marked as "routine" fails with the cause ASLEEP instead. So a server is scaled up to
+            # fetch missing documents, but never just to refresh them.
             with routine_calls(is_routine=self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)
@@ -118,7 +118,7 @@ class ApiServiceDocuments:
         """Converts the server's APIResourceList to an APIVersionDiscovery."""
         return version_discovery(self.service.spec.version, parse_resources(text))
 
-    async def _is_service_unchanged(self) -> bool:
+    async def _is_api_service_unchanged(self) -> bool:
         """Whether the APIService still exists unchanged. If it cannot be read, assumes that it does."""
         try:
             current = await self._objects.get(API_SERVICE, "", self.service.metadata.name)

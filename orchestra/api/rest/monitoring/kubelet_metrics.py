@@ -41,6 +41,7 @@ _CADVISOR_SERIES: Final = {
     "cache_bytes": ("memory_cache", "Page cache, in bytes."),
     "oom_kills": ("oom_events_total", "Processes killed for lack of memory."),
     "processes": ("processes", "Processes."),
+    # A container has the first of these two counters, and the node has the second.
     "rootfs_bytes": ("fs_usage_bytes", "Disk space in use."),
     "fs_bytes": ("fs_usage_bytes", "Disk space in use."),
     "fs_capacity_bytes": ("fs_limit_bytes", "The size of the disk."),
@@ -61,11 +62,10 @@ _CADVISOR_SERIES: Final = {
     },
 }
 _MACHINE_SERIES: Final = {"cores": ("cpu_cores", "Processors."), "memory_bytes": ("memory_bytes", "Memory.")}
-# A block is a JSON object in /stats/summary, such as `cpu`. For each block, this maps its fields to the
-# agent's counters.
-# `cpu_ns` is the total CPU time. `cpu_nanos` is the current usage in nanocores, which `_blocks` computes.
+# A "block" is a JSON object in /stats/summary, such as `cpu`. This maps each block's fields to counters.
+# `_blocks` computes `cpu_nanocores` from `cpu_millis`, the current usage in millicores.
 _BLOCKS: Final = {
-    "cpu": {"usageNanoCores": "cpu_nanos", "usageCoreNanoSeconds": "cpu_ns"},
+    "cpu": {"usageNanoCores": "cpu_nanocores", "usageCoreNanoSeconds": "cpu_ns"},
     "memory": {
         "availableBytes": "available_bytes",
         "usageBytes": "usage_bytes",
@@ -106,7 +106,7 @@ class KubeletPages:
         self._now = format_seconds(now_ns // NS_PER_SECOND)
         # `_values[uid][container]` and `_interfaces[uid][interface]` have the counters of a pod's container
         # or interface. `_values[uid][""]` has the pod's totals. The UID "" stands for the node, so
-        # `_values[""][""]` has the node's totals, and `_values[""]["kubelet"]` is a "system container".
+        # `_values[""][""]` has the node's totals. The rest of `_values[""]` becomes `systemContainers`.
         self._values: dict[str, dict[str, dict[str, int]]] = defaultdict(lambda: defaultdict(dict))
         self._interfaces: dict[str, dict[str, Values]] = defaultdict(dict)
         for each in stats.counters:
@@ -227,8 +227,7 @@ class KubeletPages:
         if system := self._containers(""):
             node["systemContainers"] = system
         if "fs" in node:
-            # `fs` is the file system of the agent's data directory, which also has images and writable
-            # layers.
+            # `fs` is the file system of the agent's data directory. Images and writable layers are there too.
             node["runtime"] = {"imageFs": node["fs"], "containerFs": node["fs"]}
         return {"node": node, "pods": pods}
 
@@ -253,7 +252,7 @@ class KubeletPages:
     def _blocks(self, values: Values) -> dict[str, Any]:
         """Returns the summary's blocks for which at least one counter is present."""
         if "cpu_millis" in values:
-            values = {**values, "cpu_nanos": values["cpu_millis"] * 1_000_000}
+            values = {**values, "cpu_nanocores": values["cpu_millis"] * 1_000_000}
         result: dict[str, Any] = {}
         if "started_ns" in values:
             result["startTime"] = format_seconds(values["started_ns"] // NS_PER_SECOND)

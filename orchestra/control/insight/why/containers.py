@@ -5,7 +5,7 @@ is BAD if the container needs attention, and BUSY if it is still starting. A `pb
 Event, with its `reason` and its message as `text`. The "application" is the pod's top-level workload, which
 is the object that the suggested commands change.
 
-An `ObjectName` is an object's kind, namespace and name, and its `ref` is the same as a protobuf message.
+An `ObjectName` is an object's kind, namespace and name. Its property `ref` converts it to a protobuf message.
 `command("logs", name, "-c", "app")` returns a command line such as `orchestra logs pod/web -c app -n shop`.
 `sentence` capitalizes a message, and ends it with a full stop.
 """
@@ -65,7 +65,7 @@ def _explain(
     state = status.state
     waiting = status.state.waiting
     ended = state.terminated if state.HasField("terminated") else status.lastState.terminated
-    probe = next((each.text for each in events if each.reason == "Unhealthy"), "")
+    probe_failure = next((each.text for each in events if each.reason == "Unhealthy"), "")
     if state.HasField("terminated") and ended.reason == "Completed" and not status.restartCount:
         return False
     if waiting.reason in _PULL_FAILURES:
@@ -78,15 +78,15 @@ def _explain(
         )
     elif waiting.reason not in (*_STARTING, "CrashLoopBackOff"):
         step.text = f"It cannot be started. {sentence(waiting.message or waiting.reason)}"
-    elif state.HasField("running") and not status.ready and (probe or not status.restartCount):
-        step.text = f"It runs, and is not ready. {sentence(probe)}".strip()
-        step.state = pb.BAD if probe else pb.BUSY
+    elif state.HasField("running") and not status.ready and (probe_failure or not status.restartCount):
+        step.text = f"It runs, and is not ready. {sentence(probe_failure)}".strip()
+        step.state = pb.BAD if probe_failure else pb.BUSY
         # `log` asks the client to show a log: that of the container's "current" run, or its "previous" one.
         step.log = "current"
     elif state.HasField("terminated") or status.lastState.HasField("terminated"):
         _explain_end(step, pod, spec, status, ended, application)
-        if "Liveness" in probe or "Startup" in probe:
-            step.text += f" {sentence(probe)}"
+        if "Liveness" in probe_failure or "Startup" in probe_failure:
+            step.text += f" {sentence(probe_failure)}"
     elif status.ready:
         return False
     elif failure := next((each.text for each in events if each.reason in _SETUP_FAILURES), ""):
@@ -105,9 +105,9 @@ def _explain_end(
     ended: core.ContainerStateTerminated,
     application: ObjectName,
 ) -> None:
-    # An exit code of 128 + N means that the process was killed by the signal N.
     if ended.reason == "OOMKilled":
         _explain_oom_kill(step, pod, spec, application)
+    # An exit code of 128 + N means that the process was killed by the signal N.
     elif name := _SIGNALS.get(ended.signal or ended.exitCode - 128):
         step.text = f"It was ended by {name}, with the exit code {ended.exitCode}."
     else:

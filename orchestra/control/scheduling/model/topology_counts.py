@@ -10,15 +10,15 @@ updated as pods come and go. The terms:
   `bit`. A NodeSet is a bitmask of such bits.
 - A "domain" is the set of nodes with the same value of a topology key.
 - A "scope" is the label selector and the namespaces of an affinity term or a spread constraint.
-- A "group" is a set of placed pods that no rule can tell apart.
+- A "group" is the placed pods with equal namespace, labels, owner and rules, all terminating or all not.
 - A "counter" counts, for each domain, the pods of all groups that match one PodQuery.
 - "Tags" are the dictionary keys under which groups and queries are indexed, such as `(namespace,)` or
   `(namespace, label key, label value)`. A group is tested against a query only if the two share a tag.
 - The "work budget" is the CPU time that the scheduler may use before it yields to the event loop. When it
-  runs out, `spend` raises DecisionPaused. The scheduler repeats the call later, which continues the count.
+  runs out, `work_budget.spend` raises DecisionPaused. The scheduler calls again later, and counting resumes.
 
-A group and a counter are linked through their tags when either is created. Placing a pod therefore costs one
-step for each counter that counts it, and a new counter costs one step for each node of its groups.
+A group and a counter are linked through their tags when either is created. Placing a pod therefore updates
+only the counters that count it, and a new counter visits only the nodes of its groups.
 """
 
 from collections import Counter, OrderedDict
@@ -92,7 +92,7 @@ class _TagIndex(Generic[T]):
 
 
 class _PodGroup:
-    """The placed pods with the same namespace, labels, owner and rules, all terminating or all not."""
+    """Placed pods that every query treats alike, so that they are matched only once."""
 
     __slots__ = ("counters", "counts", "shape")
 
@@ -134,7 +134,7 @@ class DomainCounter:
         # The nodes of each domain, and under None the nodes that are in no domain.
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
-            # This cannot use `domains` as below, because EACH_ZONE is not a real node label.
+            # EACH_ZONE is not a real label, so group the nodes by `domain_of`. `key` names the cached result.
             self._domains = self._nodes.partition(key=self.key, class_of=self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
@@ -259,8 +259,8 @@ class TopologyIndex:
             if within != ALL_NODES:
                 self._drop((query, key, within))
 
-    def _drop(self, name: tuple[PodQuery, str, NodeSet]) -> None:
-        counter = self._counters.pop(name)
+    def _drop(self, cache_key: tuple[PodQuery, str, NodeSet]) -> None:
+        counter = self._counters.pop(cache_key)
         self._counter_index.remove(counter, counter.query.tags())
         for group in counter.groups:
             del group.counters[counter]
@@ -338,14 +338,14 @@ class TopologyIndex:
         Raises: DecisionPaused.
         """
         within = ALL_NODES if within == self._nodes.all else within
-        name = query, key, within
-        counter = self._counters.get(name)
+        cache_key = query, key, within
+        counter = self._counters.get(cache_key)
         if counter is not None:
-            self._counters.move_to_end(name)
+            self._counters.move_to_end(cache_key)
         else:
             if len(self._counters) >= COUNTERS_KEPT:
                 self._drop(next(iter(self._counters)))
-            counter = self._counters[name] = DomainCounter(self._nodes, query, key, within)
+            counter = self._counters[cache_key] = DomainCounter(self._nodes, query, key, within)
             self._counter_index.add(counter, query.tags())
             counter.uncounted = list(self._group_index.find(query.tags()))[::-1]
         while counter.uncounted:
@@ -362,7 +362,8 @@ class TopologyIndex:
 
     @property
     def has_terms(self) -> bool:
-        """Whether any placed pod has an affinity or anti-affinity term with a non-null label selector."""
+        """Whether any placed pod has an affinity or anti-affinity term that can select pods."""
+        # A term with a null label selector selects nothing. It has no tags, so it is not in the index.
         return bool(self._term_index.by_tag)
 
     def terms_matching(self, shape: PodShape, *, is_required: bool | None = None) -> Iterator[AffinityTerm]:

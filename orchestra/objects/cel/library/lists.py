@@ -57,14 +57,14 @@ def _min_or_max(pick: Callable[[list[Any]], Any]) -> Function:
 def _sum_function(zero: Any) -> Function:
     def total(run: EvalRun, items: Sequence[Any]) -> Any:
         values = _traverse(run, items)
-        kinds = set(map(type, values))
+        item_types = set(map(type, values))
         # `checked_int` and `checked_uint` raise EvalError if the sum does not fit in 64 bits.
-        if kinds == {Duration}:
+        if item_types == {Duration}:
             return Duration(checked_int(sum(item.ns for item in values)))
-        for kind, check_range in ((int, checked_int), (Uint, checked_uint), (float, float)):
-            if kinds == {kind}:
-                return check_range(sum(values))
-        if kinds:
+        for number_type, to_result in ((int, checked_int), (Uint, checked_uint), (float, float)):
+            if item_types == {number_type}:
+                return to_result(sum(values))
+        if item_types:
             raise no_overload_error()
         return zero
 

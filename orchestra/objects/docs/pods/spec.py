@@ -3,9 +3,10 @@
 `orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
 name. The field name "" describes the message itself. "The agent" is the node agent, Orchestra's kubelet.
 
-Two things differ from Kubernetes. A container may have no image. And on some nodes, all pods share the node's
-network, where their ports could collide. Such a node assigns a free port of its own to each containerPort,
-and tells the program to listen there through the environment variable PORT or PORT_<NAME>.
+Unlike in Kubernetes, a container may have no image, and a node may have no pod network. All pods of such a
+node use the node's IP address, even without hostNetwork. To avoid collisions, the agent assigns a free port
+to each containerPort, and tells the program to listen there through the environment variable PORT or
+PORT_<NAME>.
 """
 
 from collections.abc import Mapping

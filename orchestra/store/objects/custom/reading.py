@@ -5,9 +5,9 @@ Objects are converted to the requested version before a field selector is applie
 each version declares its own selectableFields.
 
 `version.can_serve_unchanged(value)` tells whether stored bytes are already in that version, pruned and
-defaulted. Such objects are sent without being parsed. `version.stored` is the `Kind`, the description of the
-custom resource that all its versions share. A *served* object has been converted to the requested version.
-The *content* of an object is all its fields other than the metadata.
+defaulted. Such objects are sent without being parsed. Despite its name, `version.stored` is not the storage
+version but the `Kind`: the description of the custom resource that all its versions share. A *served* object
+has been converted to the requested version. The *content* of an object is all its fields except the metadata.
 
 `Converter` converts objects between versions, if necessary through a webhook. A `KeyValue` is an entry of the
 key-value store. Its `value`, like that of a watch event, is the object's stored bytes.
@@ -87,6 +87,7 @@ class CustomReader:
         return LazilyEncoded(version.stored, served)
 
     async def _served(self, version: CustomVersion, kvs: Sequence[KeyValue]) -> "list[custom.CustomObject]":
+        """Decodes and converts one batch. Before a batch of several objects, it lets other tasks run."""
         if len(kvs) > 1:
             await asyncio.sleep(0)
         kind: Kind[Any] = version.stored
@@ -115,8 +116,8 @@ class ConvertingWatch(ObjectWatch[Any]):
     converted copies by `version.serial`, a unique number. `with_object` makes such a copy: it replaces an
     event's type and the bytes of its object.
 
-    `store` is the key-value store. `initial` says whether to begin with events for the existing objects. If
-    it is None, the watch does so when `revision` is 0.
+    `store` is the key-value store, wrapped so that each call has a deadline. `initial` says whether to begin
+    with events for the existing objects. If it is None, the watch does so when `revision` is 0.
     """
 
     def __init__(
@@ -193,12 +194,12 @@ class ConvertingWatch(ObjectWatch[Any]):
         )
         found = []
         for event, previous in zip(served, earlier, strict=True):
-            # If the previous state of a modified object is unknown, assume that it matched.
             before = event.obj if previous is None else next(converted)
             matches = await _content_matches(event.obj, self._content_selector)
             if event.type != "MODIFIED":
                 if matches:
                     found.append(event)
+            # If the previous state of a modified object is unknown, assume that it matched.
             elif previous is None or await _content_matches(before, self._content_selector):
                 found.append(
                     event if matches else event.with_object("DELETED", encode_for_storage(copy_of(before)))

@@ -10,7 +10,7 @@ through which the packets leave. The kinds of probes are:
 - NODE_ADDRESS_PING goes to the InternalIP, outside the pod network.
 - USE_TUNNEL asks the other node to route through the tunnel.
 - AGENT_REPLY is the reply of the other node's agent (its daemon, like the kubelet) to a ping. A ping is an
-  ICMP echo request, so that node's kernel may reply too. The kernel's reply has the same kind as the ping.
+  ICMP echo request, so that node's kernel may reply too, with a copy of the ping whose kind is unchanged.
 """
 
 import asyncio
@@ -84,7 +84,7 @@ class PathProber:
         self._pending: dict[int, SentProbe] = {}
         # Each path, under the packed address of its gateway and under that of its node.
         self._paths: dict[bytes, PeerPath] = {}
-        # How many probes have come from each node, by the node's name.
+        # How many probes have come from each node, by its name. This reveals a path that works only one way.
         self._probes_received: Counter[str] = Counter()
 
     def set_paths(self, paths: Iterable[PeerPath]) -> None:
@@ -182,7 +182,7 @@ class PathProber:
         )
 
     async def find_mtu(self, path: PeerPath) -> int:
-        """Returns the size of the largest packet that passes, or 0 if even the minimum MTU does not."""
+        """Returns the size of the largest packet that passes, or 0 if even one of _MTU_MIN bytes does not."""
         best = 0
         low = _MTU_MIN[path.pod_cidr.version]
         high = path.mtu

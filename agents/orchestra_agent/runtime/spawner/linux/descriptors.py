@@ -32,4 +32,5 @@ def close_others(*kept: int) -> None:
     for fd in sorted(kept):
         os.closerange(start, fd)
         start = max(start, fd + 1)
+    # `closerange` may try every number in turn, so cap a huge limit at Linux's default maximum (fs.nr_open).
     os.closerange(start, min(os.sysconf("SC_OPEN_MAX"), 1 << 20))

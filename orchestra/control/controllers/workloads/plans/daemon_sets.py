@@ -2,7 +2,7 @@
 
 `daemon_set_rollouts` calls the pure function `plan` for each node, and combines the results. That module also
 decides when it is a node's *turn* in a rolling update, that is, when maxUnavailable or maxSurge lets the node
-replace its old pod.
+replace its *old* pod, the one with an earlier template.
 
 Source: Kubernetes' pkg/controller/daemon. Unlike in Kubernetes, a node that is not ready gets no pod whatever
 the template tolerates, so that a dead machine does not hold up later updates.
@@ -31,8 +31,8 @@ from orchestra.pb import apps, core
 
 # PRESSURE_TAINTS maps node conditions, such as MemoryPressure, to the keys of their taints.
 _NO_NETWORK = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
-# The taints, as (key, effect), that every daemon pod tolerates. No other node can take over such a pod, so it
-# stays when its own node has a problem.
+# The taints, as (key, effect), that daemon pods tolerate. No other node can take over such a pod, so it stays
+# when its own node has a problem. Only a hostNetwork pod tolerates _NO_NETWORK.
 _TOLERATED = (
     (lifecycle.NOT_READY_TAINT, lifecycle.NO_EXECUTE),
     (lifecycle.UNREACHABLE_TAINT, lifecycle.NO_EXECUTE),
@@ -247,7 +247,7 @@ def _plan_with_surge(
 
 
 def _status_counters(
-    daemon: DaemonSetGeneration, is_eligible: bool, pods: Sequence[core.Pod], available: bool
+    daemon: DaemonSetGeneration, is_eligible: bool, pods: Sequence[core.Pod], has_available_pod: bool
 ) -> tuple[str, ...]:
     """Returns the names of the status counters that include a node with these pods."""
     if not is_eligible:
@@ -257,7 +257,7 @@ def _status_counters(
         "currentNumberScheduled": bool(pods),
         "updatedNumberScheduled": bool(pods) and all(map(daemon.is_current, pods)),
         "numberReady": any(map(is_ready, pods)),
-        "numberAvailable": available,
-        "numberUnavailable": not available,
+        "numberAvailable": has_available_pod,
+        "numberUnavailable": not has_available_pod,
     }
     return tuple(name for name, counts in fields.items() if counts)

@@ -55,16 +55,15 @@ def fix_advice(client_config: "WebhookClientConfig", why: FailureCause) -> str:
 
 def bypass_advice(hook: Hook, why: FailureCause) -> str:
     """Returns a clause with the commands that let writes bypass a failing webhook."""
-    # The kind and the name of the webhook's configuration object, as arguments of a command.
-    named = f"{hook.kind.singular} {shlex.quote(hook.configuration)}"
-    remove = f"`orchestra delete {named}`"
+    configuration = f"{hook.kind.singular} {shlex.quote(hook.configuration)}"
+    remove = f"`orchestra delete {configuration}`"
     already_ignores_failures = hook.fails_open
     # `failurePolicy: Ignore` is no fix for a timeout, because each write would still wait for the webhook.
     if why is FailureCause.TIMEOUT or already_ignores_failures:
         return f"remove its configuration with {remove}"
     patch = json.dumps({"webhooks": [{"name": hook.name, "failurePolicy": "Ignore"}]}, separators=(",", ":"))
     return (
-        f"let writes pass unchecked with `orchestra patch {named} -p {shlex.quote(patch)}`, "
+        f"let writes pass unchecked with `orchestra patch {configuration} -p {shlex.quote(patch)}`, "
         f"or remove its configuration with {remove}"
     )
 
@@ -74,9 +73,9 @@ def remedy(hook: Hook, why: FailureCause) -> str:
     return f"{fix_advice(hook.spec.clientConfig, why)}, or {bypass_advice(hook, why)}"
 
 
-def conversion_remedy(definition: str, client_config: "WebhookClientConfig", why: FailureCause) -> str:
-    """Returns the advice for the failing conversion webhook of the named CRD, beginning in lower case."""
+def conversion_remedy(crd_name: str, client_config: "WebhookClientConfig", why: FailureCause) -> str:
+    """Returns the advice for the failing conversion webhook of a CRD, beginning in lower case."""
     return (
         f"{fix_advice(client_config, why)}; if it is permanently gone, serve objects unconverted "
-        f"with `orchestra patch crd {definition} --type merge -p '{_NO_CONVERSION_PATCH}'`"
+        f"with `orchestra patch crd {crd_name} --type merge -p '{_NO_CONVERSION_PATCH}'`"
     )
