@@ -43,7 +43,7 @@ def _split(stored: bytes) -> tuple[bytes, bytes, bytes] | None:
         status_size, status_start = read_varint(stored, spec_end + 1)
         if status_start + status_size != len(stored) or stored[spec_end : spec_end + 1] != _STATUS_TAG_BYTE:
             return None
-    # Orchestra stores metadata.managedFields as a compressed "pack" at the end of the metadata.
+    # Orchestra stores metadata.managedFields compressed, at the end of the metadata. This cuts them off.
     metadata = without_pack(stored[metadata_start:metadata_end])
     return metadata, stored[spec_start:spec_end], stored[spec_end:]
 

@@ -40,7 +40,7 @@ class Http2Limits(NamedTuple):
     header_block_bytes_max: int = 256 << 10
     # The CONTINUATION frames of one header block. The largest block needs 16 frames of the default size.
     continuations_max: int = 256
-    # The rate limit for overhead: the burst size, and the sustained rate. They allow 20,000 cancelled calls
+    # The rate limit for overhead: the burst size, and the sustained rate. They allow 20,000 cancelled streams
     # at once and 5,000 a second, or ten times as many pings. That takes less than a tenth of a core.
     overhead_burst: int = 200_000
     overhead_per_second: int = 50_000
@@ -52,8 +52,8 @@ class Http2Limits(NamedTuple):
     # block to its end. The largest frame takes this long at 35 kbit/s.
     unfinished_seconds_max: float = 60.0
     # grpc-go and grpcio ping after each response to measure the bandwidth, and acknowledging each ping at
-    # once would double the system calls per RPC. So within this time after one acknowledgment, a new ping is
-    # not acknowledged at once, but after this delay. 0 turns that off.
+    # once would double the system calls per RPC. So if a ping arrives within this time of the previous
+    # acknowledgment, its own acknowledgment is delayed by this time. 0 turns that off.
     ping_delay_seconds: float = 0.0
 
 

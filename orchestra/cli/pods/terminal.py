@@ -69,10 +69,7 @@ async def _readable(fd: int) -> None:
 
 @contextmanager
 def raw_terminal(fd: int) -> Iterator[None]:
-    """Puts the terminal into raw mode, so that the container gets all keys, also Ctrl-C.
-
-    Restores it at the end.
-    """
+    """Puts the terminal into raw mode for the block, so that the container gets all keys, even Ctrl-C."""
     task = asyncio.current_task()
     assert task is not None
     # By default these signals would end the process at once, without restoring the terminal.
@@ -113,9 +110,9 @@ def terminal_size(fd: int) -> tuple[int, int]:
 async def copy_streams(
     exchange: Exchange, fd: int, write: Callable[[bytes], None], write_error: Callable[[bytes], None]
 ) -> None:
-    """Copies input from `fd` to the exchange, and the exchange's output to the callbacks, until it ends.
+    """Copies input from `fd` to the exchange, and the exchange's output to the callbacks.
 
-    An `fd` of -1 means that there is no input.
+    It returns when the output ends. An `fd` of -1 means that there is no input.
     """
 
     async def send_input() -> None:
@@ -156,7 +153,6 @@ async def run_exchange(session: Session, exchange: Exchange, fd: int, *, tty: bo
     """
     async with exchange:
         with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
-            # `out` and `err` are the CLI's stdout and stderr. `ByteWriter` writes bytes to such a text
-            # stream.
+            # `session.out` and `session.err` are the CLI's stdout and stderr, which are text streams.
             await copy_streams(exchange, fd, ByteWriter(session.out).write, ByteWriter(session.err).write)
     return exchange.exit_code

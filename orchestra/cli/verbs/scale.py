@@ -96,18 +96,18 @@ async def _wait_for_replicas(session: Session, obj: ApiObject) -> None:
     """Waits until the controller has created or deleted the replicas."""
     wanted = session.options.replicas
 
-    async def has_wanted_replicas(found: Any) -> bool:
-        if not kind_of(found).is_built_in:
-            found = await session.client.get_scale(*target_of(found))
-        elif found.status.observedGeneration < found.metadata.generation:
+    async def has_wanted_replicas(latest: Any) -> bool:
+        if not kind_of(latest).is_built_in:
+            latest = await session.client.get_scale(*target_of(latest))
+        elif latest.status.observedGeneration < latest.metadata.generation:
             return False
-        return bool(found.spec.replicas == wanted == found.status.replicas)
+        return bool(latest.spec.replicas == wanted == latest.status.replicas)
 
     try:
         async with asyncio.timeout(session.options.timeout):
             # This watch yields the object now and after each change, or None if it has been deleted.
-            async for found in object_changes(session.client, *target_of(obj)):
-                if found is None or await has_wanted_replicas(found):
+            async for latest in object_changes(session.client, *target_of(obj)):
+                if latest is None or await has_wanted_replicas(latest):
                     break
     except TimeoutError:
         raise OrchestraError("timed out waiting for the condition") from None

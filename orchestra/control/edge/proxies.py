@@ -29,7 +29,7 @@ from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import Informer
 
-# How many nodes run the proxy unless labels select them. Each gets every route and every private TLS key.
+# How many nodes run the proxy unless labels select them. Each gets all routing rules and private TLS keys.
 NODES_MAX: Final = 32
 # How long a ready node may take to report whether it serves a front. After that, it counts as not serving.
 REPORT_SECONDS: Final = 15.0
@@ -43,7 +43,8 @@ class ProxyNode(NamedTuple):
     addresses: tuple[str, ...]
     # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs.
     public_addresses: tuple[str, ...]
-    # The port on the node's address at which the front is served. It may differ from the one in its name.
+    # The port on the node's address at which the front is served. It may differ from the port in the front's
+    # name.
     port: int
 
 
@@ -88,7 +89,7 @@ def _summarize(node: core.Node) -> _NodeSummary:
         )
         for wanted in ("InternalIP", "ExternalIP")
     )
-    # The kubeletVersion includes the Orchestra release of the node's agent. A Node without one has no agent.
+    # An agent puts its Orchestra release into kubeletVersion. If there is no release, the node has no agent.
     release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
     # Orchestra 0.3 and 0.4 have no proxy.
     supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
@@ -216,7 +217,7 @@ class Proxies:
             self._front_status_changed(fronts)
 
     def _store_report(self, node: str, report: routes.ProxyReport) -> routes.ProxyReport:
-        """Stores a node's report, announces its changed refusals, and returns the previous report."""
+        """Stores a node's report, calls `refusals_changed` as needed, and returns the previous report."""
         before = self._reports.get(node, routes.ProxyReport())
         self._reports[node] = report
         for name in _changed_keys(before.refused, report.refused):

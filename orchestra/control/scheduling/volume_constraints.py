@@ -37,7 +37,8 @@ class VolumeNeeds:
     nodes: list[tuple[frozenset[str], str]] = field(default_factory=list)
     # The claims that the volume controller binds once a node is selected. The pod waits for them.
     unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
-    # The space that the claims would need on each disk that has too little.
+    # One item for each disk that is too full for the claims, with the space that they need there. The
+    # scheduler tries the pod again as soon as one of these disks has that space.
     refused: list[DiskDemand] = field(default_factory=list)
     # The message for an Event if an unbound claim will have to wait for an external provisioner, or "".
     provisioner_message: str = ""
@@ -75,11 +76,11 @@ class PodClaims:
             why = "not found" if claim is None else self._add_claim(needs, pod, claim)
             if why:
                 return VolumeNeeds(f'persistentvolumeclaim "{name}" {why}')
-        if unreserved := [claim for claim in needs.unbound if not self._reserved_volumes(claim)]:
-            self._add_unreserved(needs, unreserved)
+        if without_volume := [claim for claim in needs.unbound if not self._prebound_volumes(claim)]:
+            self._add_claims_without_volume(needs, without_volume)
         return needs
 
-    def _reserved_volumes(self, claim: storage.PersistentVolumeClaim) -> list[storage.PersistentVolume]:
+    def _prebound_volumes(self, claim: storage.PersistentVolumeClaim) -> list[storage.PersistentVolume]:
         """Returns the volumes whose claimRef names this claim, and that the claim can be bound to."""
         named = self._caches.volumes_for(matching.claim_key(claim))
         with_uid = [volume for volume in named if volume.spec.claimRef.uid == claim.metadata.uid]
@@ -97,14 +98,13 @@ class PodClaims:
         if volume is None:
             if claim.spec.volumeName:
                 return f'is not bound to its volume "{claim.spec.volumeName}"'
-            volume = next(iter(self._reserved_volumes(claim)), None)
-            # `waits_for_pod` is true for WaitForFirstConsumer, and for all of the built-in provisioner's
-            # classes.
+            volume = next(iter(self._prebound_volumes(claim)), None)
+            # `waits_for_pod` is true if the class has WaitForFirstConsumer or uses the built-in provisioner.
             if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
                 return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
             needs.unbound.append(claim)
         if volume is not None:
-            # No pod may start with a volume that Orchestra is erasing, or that an annotation puts on hold.
+            # No pod may start with a volume that is being erased, or has the annotation orchestra.dev/hold.
             if hold_reason := volumes.why_held(volume):
                 return f"waits: {hold_reason}"
             needs.nodes.append(self._nodes_of(volume, claim.metadata.name))
@@ -138,8 +138,10 @@ class PodClaims:
                 break
         return ""
 
-    def _add_unreserved(self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]) -> None:
-        """Adds the constraints of the unbound claims for which `_reserved_volumes` finds no volume."""
+    def _add_claims_without_volume(
+        self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]
+    ) -> None:
+        """Adds the constraints of the unbound claims for which `_prebound_volumes` finds no volume."""
         claim_options = [self._options_of(needs, claim) for claim in claims]
         with_volumes = set()
         with_space = set()
@@ -196,6 +198,7 @@ class PodClaims:
             elif not self.space.driver_has_room(options.external_class, options.size_bytes, node.labels):
                 return False
         for folder, (reserves, size) in wanted.items():
+            # The tracker takes this as the disk's size if the folder is the default one.
             allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
             demand = DiskDemand(node.name, folder, reserves, allocatable, size)
             if self.space.available_bytes(demand) < size:

@@ -123,16 +123,16 @@ class HAProxyProvider:
 
         folder = Path(download_folder())
         try:
-            # The workspace has the download cache and a scratch folder, in which `new_path` names a new file.
+            # `workspace.new_path()` returns an unused path in a temporary folder.
             with open_workspace(self._say) as workspace:
-                # `packed` is a .tar.gz file. `packed.name` names the folder to unpack it into, and contains a
-                # hash of the content. So if that folder exists, this version is already unpacked.
+                # `packed` describes a .tar.gz file. Its `name` is the folder to unpack it into, and contains
+                # a hash of the content. So if that folder exists, this version is already unpacked.
                 packed = await newest_haproxy(cpu_architecture(), workspace, self._archive or DebianArchive())
                 if not (folder / packed.name).is_dir():
-                    scratch_folder = workspace.new_path()
-                    await in_thread(unpack, packed, scratch_folder)
+                    unpacked = workspace.new_path()
+                    await in_thread(unpack, packed, unpacked)
                     workspace.add_to_cache(
-                        scratch_folder, cached=folder / packed.name, count_max=_CACHED_VERSIONS_MAX
+                        unpacked, cached=folder / packed.name, count_max=_CACHED_VERSIONS_MAX
                     )
                     folder.chmod(0o755)
                 link = workspace.new_path()
@@ -141,7 +141,7 @@ class HAProxyProvider:
                 link.replace(folder / BUNDLE_LINK)
                 for old in folder.glob(f"{HAPROXY_NAME_PREFIX}*"):
                     if old.name != packed.name and not _is_in_use(old.name):
-                        # Everything in the scratch folder is deleted at the end of the block.
+                        # Moving it into the temporary folder deletes it at the end of the `with` block.
                         old.rename(workspace.new_path())
         except OSError as error:
             raise OrchestraError(f"cannot write to {folder}: {error.strerror or error}") from error

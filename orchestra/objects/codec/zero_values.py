@@ -8,13 +8,14 @@ equivalent spellings, called its "forms".
 - `clear_zeros` removes such zero values from the body of a REST request. Writes through Orchestra's gRPC API
   skip that step, so a stored object may have any form.
 - `keep_form` keeps a mere change of form from looking like an update. If the stored object has
-  `workingDir: ""` and the new one omits that field, it sets the field in the new one too.
+  `workingDir: ""` and the new one omits that field, `keep_form` adds `workingDir: ""` to the new one.
 - `same` compares messages regardless of their forms.
 
-A `Schema` describes a message type, and `Schema.direct` maps its protobuf field numbers to `Field`s. A
-field's `Shape` is the kind of value that it has in JSON; RAW stands for arbitrary JSON. A field has a
-`schema` only if its value is a message that JSON shows field by field, unlike a time or a quantity. It is
-`required` if Kubernetes' OpenAPI schema says so. A list's `merge_key` is its patchMergeKey in Kubernetes.
+A `Schema` describes a message type. `Schema.direct` has the message's own `Field`s by protobuf number,
+without those of sub-messages. A field's `Shape` is the kind of value that it has in JSON; RAW stands for
+arbitrary JSON. A field has a `schema` only if its value is a message that JSON shows field by field, unlike a
+time or a quantity. It is `required` if Kubernetes' OpenAPI schema says so. A list's `merge_key` is its
+patchMergeKey in Kubernetes.
 """
 
 from collections.abc import Callable
@@ -79,16 +80,17 @@ def _is_zero_cleared(field: Field) -> bool:
 
 def _normalizer(field: Field) -> _Normalize | None:
     inner = field.schema
-    one = _NORMALIZERS.get(field.shape) if inner is None else lambda value: _clear(inner, value)
-    if one is None or not (field.is_list or field.is_map):
-        return one
+    normalize = _NORMALIZERS.get(field.shape) if inner is None else lambda value: _clear(inner, value)
+    if normalize is None or not (field.is_list or field.is_map):
+        return normalize
 
-    def each(values: Any) -> bool:
+    def normalize_items(values: Any) -> bool:
         for value in values.values() if field.is_map else values:
-            one(value)
+            normalize(value)
+        # A list or a map that has items is never a zero value, and `ListFields` omits empty ones.
         return False
 
-    return each
+    return normalize_items
 
 
 def _normalize_time(time: Any) -> bool:

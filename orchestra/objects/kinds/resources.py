@@ -64,8 +64,8 @@ class Resource:
 
     # The deprecation warning that every request for this form gets, or "".
     warning = ""
-    # Identifies this instance in the keys of caches. A changed CustomResourceDefinition gets new instances
-    # with new numbers, so results that were cached for the old definition are not reused. 0 if built in.
+    # Identifies a custom form in the keys of caches. A changed CustomResourceDefinition gets new forms with
+    # new numbers, so results that were cached for the old definition are not reused. Built-in forms have 0.
     serial = 0
     # A custom kind's `selectableFields`: what field selectors support besides the name and the namespace.
     selectable: tuple[str, ...] = ()
@@ -130,7 +130,8 @@ class Resource:
         """Fills in the type information of a freshly decoded object, in place, and returns the object.
 
         This has nothing to do with owner references. For a built-in kind the protobuf class tells the type,
-        so nothing is done. All custom kinds share one class, so their forms set apiVersion, kind and so on.
+        so nothing is done. All custom kinds share one class, so their forms set its fields `apiVersion`,
+        `kind`, `plural` and `namespaced`.
         """
         return obj
 

@@ -1,12 +1,12 @@
 """Issues and reads the X.509 certificates of the cluster's certificate authority (CA), masters and clients.
 
-Certificates and private keys are PEM, except in `subject_of`. Public keys given as bytes are compressed P-256
-points. A parameter named `signer` is the private key of the issuing CA.
+A master is a control plane server. Certificates and private keys are PEM, except in `subject_of`. Public keys
+given as bytes are compressed P-256 points. A parameter named `signer` is the private key of the issuing CA.
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
 machine out. Access ends by revocation instead: the cluster stores each client's public key in a record called
-a "credential", and masters (API servers) reject a client whose credential was revoked. The exception is a
-certificate that is issued for a CertificateSigningRequest, which has a limited validity, as in Kubernetes.
+a "credential", and masters reject a client whose credential was revoked. Only a certificate that is issued
+for a CertificateSigningRequest has a shorter validity, as in Kubernetes.
 """
 
 import hashlib
@@ -27,7 +27,7 @@ from orchestra.base.errors import BadRequest, UsageError
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.security.pki.keys import compressed_point, key_id, load_private, load_public_key, new_key
 
-# Clients that use Rust's TLS library refuse a certificate with an earlier date.
+# Clients that use the TLS library rustls refuse a certificate whose validity begins before 1970.
 _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 # "No expiration". Source: RFC 5280 §4.1.2.5.
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)

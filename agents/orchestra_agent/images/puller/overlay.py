@@ -20,7 +20,7 @@ _USER_OPAQUE_XATTR: Final = "user.overlay.opaque"
 
 @cache
 def can_change_owners() -> bool:
-    """Returns whether this process can chown files: it is root, and its user namespace has other uids."""
+    """Returns whether this process can chown files: it is root, and its user namespace maps several uids."""
     uid_map = Path("/proc/self/uid_map")
     # Each line is "FIRST_UID_INSIDE FIRST_UID_OUTSIDE COUNT". A single line with the count 1 maps only root.
     return os.geteuid() == 0 and (not uid_map.exists() or uid_map.read_text().split()[2:] != ["1"])

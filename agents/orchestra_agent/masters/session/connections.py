@@ -47,8 +47,7 @@ _CONFIRM_SILENCE_SECONDS: Final = 0.01
 
 # Connects to a master's address; leaving the context closes the connection.
 Dial: TypeAlias = Callable[[str], contextlib.AbstractAsyncContextManager["AgentsAsyncStub"]]
-# Returns once the master behind a stub has stopped answering pings, as `Channel.wait_until_unresponsive`
-# does.
+# Returns once the master behind a stub has stopped answering pings.
 WaitUntilSilent: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
 
 
@@ -70,7 +69,7 @@ class MasterConnection:
         return channel_of(self.stub).is_connected
 
     def set_keepalive(self, keepalive: Keepalive) -> None:
-        """Sets the connection's keep-alive."""
+        """Changes how long the connection waits before it pings the master, and for the answer."""
         if keepalive != self.keepalive:
             self.keepalive = keepalive
             channel_of(self.stub).set_keepalive(keepalive)
@@ -92,11 +91,11 @@ class MasterConnection:
 class MasterDialer:
     """Opens a connection for each session, and finds a replacement when the current one is silent or relayed.
 
-    masters: knows the masters' addresses, their order of preference and the timeouts, and is told the
-    outcome of each connection.
+    masters: knows the masters' addresses, their order of preference and the timeouts. Its methods
+        `on_connected` and `on_switch` record which master the agent now uses.
     wait_until_silent: detects a silent master early. With None, only the keep-alive detects it.
-    has_streams: returns whether the connection carries logs, exec or similar streams, which a switch would
-    end.
+    has_streams: returns whether the session's connection carries logs, exec or similar streams. Switching to
+        another connection would end them.
     on_dial_failed: is called with the address and the error whenever a master cannot be reached.
     """
 
@@ -165,7 +164,7 @@ class MasterDialer:
             try:
                 new_connection = await self._connect_to_first(others)
             except CONNECTION_ERRORS:
-                # Pause briefly before the next try.
+                # No other master answers either. Pause briefly, and try again.
                 await asyncio.sleep(STAGGER_SECONDS)
                 continue
             async with new_connection.exit_stack:
@@ -192,7 +191,7 @@ class MasterDialer:
         current: the address of the master that the session is connected to.
         leader: the address of the leader if `current` only relays the session, otherwise "".
         report: is called after each round of attempts that `probe_all_masters` has requested (with True), and
-        after any other round that has changed the set of unreachable masters (with False).
+            after any other round that has changed the set of unreachable masters (with False).
         """
         masters = self._masters
         while True:

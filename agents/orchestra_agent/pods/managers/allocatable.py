@@ -33,7 +33,7 @@ class Allocatable:
         self._registry = registry
 
     def set_extended(self, amounts: Mapping[str, int]) -> None:
-        """Replaces the extended resources by those in the Node's status, which users or controllers set."""
+        """Replaces the extended resources by `amounts`, which users or controllers set in the Node status."""
         self.amounts = {name: amount for name, amount in self.amounts.items() if not is_extended(name)}
         self.amounts.update(amounts)
 
@@ -46,8 +46,8 @@ class Allocatable:
             return NodeResources()
         used = {"pods": 0}
         for worker in self._registry.active_workers():
-            # A deleted pod no longer counts, so that its replacement can start. A complete pod is one whose
-            # containers have all ended permanently, or can never start.
+            # A pod stops counting as soon as its deletion begins, so that its replacement can start. A
+            # complete pod is one whose containers have all ended permanently, or can never start.
             is_counted = not worker.state.deleted and not worker.state.is_complete
             if is_counted and worker.uid != uid and not worker.uid.startswith(PROXY_UID):
                 used["pods"] += 1

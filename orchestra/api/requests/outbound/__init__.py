@@ -25,7 +25,8 @@ class Outbound:
 
     pod_streams: opens tunnels to pods through the nodes' agents. Each tunnel also passes through the leader,
         the one master that runs the controllers.
-    leader_changed: returns when another master becomes the leader, which ends those tunnels.
+    leader_changed: waits until another master becomes the leader. Those tunnels are then closed. With None,
+        a change of the leader does not close them.
     """
 
     def __init__(

@@ -1,9 +1,9 @@
 """The HorizontalPodAutoscaler controller: gathers the inputs of a scaling decision, and applies the decision.
 
 An autoscaler's *target* is the workload that it scales, and a Key is an autoscaler's (namespace, name). The
-node agents (Orchestra's kubelets) measure the pods' CPU and memory usage, and `context.loads` keeps their
-latest measurements. All other metrics come from metrics adapters, the aggregated API servers of custom and
-external metrics. The pure function `decision.plan` computes the new replicas and status.
+node agents (Orchestra's kubelets) measure each pod's *load*, its CPU and memory usage, and `context.loads`
+keeps the latest measurements. All other metrics come from metrics adapters, the aggregated API servers of
+custom and external metrics. The pure function `decision.plan` computes the new replicas and status.
 """
 
 import asyncio
@@ -56,8 +56,8 @@ from orchestra.store.informer import latest
 
 # The name of the index of autoscalers by "namespace/kind/name" of their target.
 _BY_TARGET: Final = "target"
-# A decision reads every pod of the target, which is costly for a large one. So the autoscaler's next
-# reconcile waits at least this long for each pod, up to one second in total.
+# A decision reads every pod of the target, which is costly for a large one. So the pause before the
+# autoscaler's next reconcile is at least this time multiplied by the number of pods, capped at one second.
 _COOLDOWN_NS_PER_POD: Final = 1_000_000
 
 
@@ -98,8 +98,8 @@ class AutoscalersReconciler:
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
-        # Holds each autoscaler's pod selector. When a pod changes, it calls `_pod_changed` for each
-        # autoscaler that selects the pod. `context.selections` is an index of pods that controllers share.
+        # Holds each autoscaler's pod selector, and finds the pods that match it. When a pod changes, it calls
+        # `_pod_changed` for each autoscaler that selects the pod.
         self._selectors = ControllerSelectors(context.selections, self._pod_changed)
         # The informers, by kind, of all kinds that may be targets.
         self._caches = context.informers.subscribe_all(
@@ -146,7 +146,7 @@ class AutoscalersReconciler:
         if autoscaler is None:
             self._states.pop(key, None)
             self._follow(key, metrics=(), selector="")
-            return DONE  # This asks for no requeue.
+            return DONE
         spec = autoscaler.spec
         state = self._states.get(key)
         if state is None or (state.uid, state.spec.scaleTargetRef) != (
@@ -193,7 +193,8 @@ class AutoscalersReconciler:
         metric's index.
         """
         pod_selector = NOTHING
-        # A selector that is empty or invalid selects no pods here. The plan reports it.
+        # An empty selector would match `everything`. Here it selects no pods, and neither does an invalid
+        # one. The plan reports both.
         with suppress(BadRequest):
             parsed = parse_label_selector(selector)
             if not parsed.everything:
@@ -264,8 +265,8 @@ class AutoscalersReconciler:
     ) -> None:
         """Records new warnings, and writes the status if it has changed.
 
-        A status whose only change is a small fluctuation of the metrics' values is not "worth writing". It is
-        written only if the spec was edited since the last reconcile.
+        If only the metrics' values have changed, and only slightly, `is_worth_writing` is false. The status
+        is then written only if the spec was edited since the last reconcile.
         """
         for warning in report.warnings:
             if without_numbers(warning) not in state.warned:

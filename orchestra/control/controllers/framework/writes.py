@@ -34,7 +34,7 @@ class OwnWrites(Generic[K]):
     `wait_until_cached` waits until the caches have reached these revisions. A reconcile that begins with that
     call never creates or deletes an object twice. Kubernetes has ControllerExpectations for this purpose.
 
-    Updates and deletions check the uid, so they never hit a newer object with the name of the given one.
+    Updates and deletions check the uid, so they fail if the object was deleted and created again.
     """
 
     def __init__(self, objects: ObjectStore) -> None:
@@ -119,8 +119,8 @@ class OwnWrites(Generic[K]):
     ) -> tuple[ObjectT, bool]:
         """Deletes an object. Returns its last state, and whether it has already been removed from the store.
 
-        With `grace_seconds` None, the object's own grace period applies. With `unchanged`, the object is
-        deleted only if it still has the resourceVersion of `obj`.
+        With `grace_seconds` None, the default applies, such as a pod's terminationGracePeriodSeconds. With
+        `unchanged`, the object is deleted only if it still has the resourceVersion of `obj`.
 
         Raises: NotFound, PreconditionFailed.
         """

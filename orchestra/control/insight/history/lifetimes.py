@@ -36,8 +36,8 @@ class Lifetimes:
     async def _creation(self, namespace: str) -> _Creation | None:
         if namespace not in self._namespaces:
             creation = None
-            # `guarded_store` is the etcd-like store below the API objects. Only its entries have a
-            # create_revision. As in etcd, `serializable` reads this server's local copy.
+            # Decoded objects have no create_revision, so read the entry from the etcd-like key-value store
+            # (`guarded_store`). As in etcd, `serializable` reads this server's local copy.
             kv = await self._objects.guarded_store.get(
                 NAMESPACE.key("", namespace).encode(), serializable=True
             )
@@ -75,8 +75,7 @@ class Lifetimes:
             if creation is None:
                 return b""
             # The series merges old samples into one for every five minutes. `first_after` returns a start
-            # time that also excludes a merged sample whose five minutes began before the namespace's
-            # creation.
+            # time that also excludes a merged sample that began before the namespace was created.
             since = max(since, series.first_after(creation.time))
         return series.between(since, until)
 
@@ -85,7 +84,7 @@ class Lifetimes:
         subject = mark.subject
         if not mark.fields:
             return
-        # The kind with this API group and name, or None if the cluster does not have it.
+        # This is None if the cluster does not have the subject's kind, for example after its CRD was deleted.
         kind = self._objects.kinds.in_group(subject.group, subject.kind)
         if kind is not None:
             key = kind.key(subject.namespace, subject.name).encode()

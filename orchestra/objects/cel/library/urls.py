@@ -19,7 +19,7 @@ from orchestra.objects.cel.library.overloads import function, method
 from orchestra.objects.cel.types import BOOL, STRING, list_of, map_of, object_type
 from orchestra.objects.cel.values import Opaque, format_for_error, utf8
 
-URL: Final = object_type("kubernetes.URL", {})
+URL: Final = object_type("kubernetes.URL", fields={})
 
 # A function passes this to `charge_work` for each call, plus one unit for each character that it processes.
 _WORK_PER_CALL: Final = 8
@@ -46,9 +46,8 @@ class UrlValue(Opaque):
     port: str = ""
     path: str = ""
     query: str = ""
-    # Text that has no getter, and is kept only so that `==` compares it. For https://a/b#c it is the
-    # fragment,
-    # "c". For a URL without "/" after the scheme, such as mailto:a@b#c, it is "a@b#c".
+    # Text that has no getter, and is kept only so that `==` compares it. For https://a/b#c it is "c", the
+    # fragment. For a URL without "/" after the scheme, such as mailto:a@b#c, it is "a@b#c".
     rest: str = ""
 
 

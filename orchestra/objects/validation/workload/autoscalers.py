@@ -15,7 +15,8 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import autoscaling_v2 as v2
 
 _SourceField = Literal["object", "external", "pods", "resource", "containerResource"]
-# The field of a MetricSpec that belongs to each metric type, in the order in which Kubernetes looks for them.
+# The field of a MetricSpec that belongs to each metric type. If a MetricSpec sets several, only the content
+# of the first in this order is validated, as in Kubernetes.
 _SOURCE_FIELDS: Final[dict[str, _SourceField]] = {
     "Object": "object",
     "External": "external",

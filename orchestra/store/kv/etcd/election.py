@@ -38,6 +38,7 @@ log = get_logger("store.etcd.election")
 
 TTL_SECONDS: Final = 5
 RESIGN_SECONDS: Final = 1.0
+# The first and the longest pause before a failed request to etcd is retried.
 RETRY_MS: Final = 50
 RETRY_MS_MAX: Final = 1000
 # The leader steps down after 9/10 of the TTL without a renewal, since etcd's clock may run faster.
@@ -73,8 +74,8 @@ class EtcdTerm:
 class EtcdElection:
     """Implements `LeaderElection`. The master is a candidate inside `async with`.
 
-    Closing the election resigns, so that another master takes over immediately. Close `store` only
-    afterwards.
+    `close` gives up the leadership, so that another master takes over immediately. It needs `store` for that,
+    so close `store` only afterwards.
 
     name, address: this master's name and API address, which the other masters see while it leads.
     ttl_seconds: how long the key of a dead leader remains; at least 2.
@@ -108,7 +109,7 @@ class EtcdElection:
         self._lease = 0
         # The monotonic time just before the last successful grant or renewal was requested.
         self._renewed_ns = 0
-        # The revision of this master's latest term, or 0.
+        # The create revision of LEADER_KEY in this master's latest term, or 0 if it has never led.
         self._last_term_revision = 0
 
     async def __aenter__(self) -> Self:
@@ -236,7 +237,7 @@ class EtcdElection:
         self._renewed_ns = requested_ns
 
     async def _lead(self, revision: int) -> None:
-        """Leads until the lease may have expired, or the key has changed."""
+        """Leads until the lease may have expired, LEADER_KEY has changed, or `EtcdTerm.end` is called."""
         self._last_term_revision = revision
         term = self._term = EtcdTerm(revision)
         self._set_leader(self._me)
@@ -290,7 +291,7 @@ class EtcdElection:
             self._backoff.reset()
 
     async def _wait_changed(self, revision: int) -> None:
-        """Waits until the key changes after a revision."""
+        """Waits until LEADER_KEY is written or deleted at a revision later than `revision`."""
         with self._store.watch(LEADER_KEY, start_revision=revision + 1) as watch:
             async for batch in watch:
                 if batch.events:

@@ -64,9 +64,10 @@ class DeathNotice(Serializable):
         self.call = call
         # The longest time for which the call is held open. It is 0 for a call that is answered at once.
         self.hold_s = hold_s
-        # The server's name, and the files of the CA bundle, the certificate and the key. Empty without TLS.
+        # For TLS: the host name to verify, and the paths of the CA bundle, the client certificate and its
+        # key. Empty without TLS.
         self.tls: list[str] = []
-        # When to send the call, by the monotonic clock; 0 if none is scheduled.
+        # When the spawner's main loop calls `send`, by the monotonic clock; 0 if nothing is scheduled.
         self.due = 0.0
         # A pidfd of the child process that makes the call, or -1. It stays open until `hang_up`.
         self.sender = -1
@@ -86,7 +87,7 @@ class DeathNotice(Serializable):
         self.due = 0.0
 
     def schedule(self) -> None:
-        """Sets `due`, because the agent has disconnected while containers run."""
+        """Schedules `send`. Call it when the agent disconnects while containers run."""
         if self.call:
             self.due = time.monotonic() + _DELAY_S
 
@@ -183,7 +184,7 @@ class Http2FrameSummary:
         self.length = 0
         # The acknowledgements of SETTINGS and PING frames, to be sent back.
         self.reply = b""
-        # Whether they include data, which is the master's answer.
+        # Whether there is a non-empty DATA frame, which means that the master has answered.
         self.has_message = False
         self.call_ended = False
 

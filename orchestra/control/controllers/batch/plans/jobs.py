@@ -1,10 +1,10 @@
 """Decides the next step of a Job: which pods to create and to delete, and its new status.
 
 The Job controller calls the pure function `plan`. A *tally* has the numbers of the Job's succeeded and failed
-pods, and the completion indexes that have succeeded or permanently failed (`job_counts`). A pod keeps the
-finalizer `batch.kubernetes.io/job-tracking` (its tracking finalizer) until the status has counted it. A pod
-is *active* if it has neither finished nor been deleted. It has *ended* if it has finished, or is deleted and
-kept only by finalizers. Times are seconds since the epoch.
+pods, and the completion indexes that have succeeded or permanently failed. A pod keeps the finalizer
+`batch.kubernetes.io/job-tracking` (its tracking finalizer) until the status has counted it. A pod is *active*
+if it has neither finished nor been deleted. It has *ended* if it has finished, or is deleted and kept only by
+finalizers. Times are seconds since the epoch.
 """
 
 from collections.abc import Sequence
@@ -67,8 +67,8 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     deadline = _deadline(job, status)
     # The outcome is the Job's success or failure, or None while that is undecided.
     outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
-    # This updates the counts in `status`, and returns the pods whose finalizer can be removed. While
-    # `may_retry` is true, it leaves out the failed pods that are in `tally.awaiting_retry`.
+    # This updates the counts in `status`, and returns the pods whose finalizer can be removed. With
+    # `may_retry` and backoffLimitPerIndex, an index's last failed pod keeps it until the pod is replaced.
     step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
     if outcome is None:
         if deadline is not None:
@@ -213,8 +213,9 @@ def _fill_indexes(
     the finalizer meanwhile. A waiting index counts against `free_slots` as if it had got a pod. Otherwise
     further indexes would start and fail in its place, and ever more failed pods would have to be kept.
     """
-    # `missing` yields the indexes below `completions` that are not in the set.
-    for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):
+    finished_indexes = tally.completed_indexes | tally.failed_indexes
+    # `missing(n)` yields the indexes below n that are not among `finished_indexes`.
+    for index in finished_indexes.missing(job.spec.completions):
         if index in occupied_indexes:
             continue
         # The index's last failed pod. Its `failures` are two numbers: the index's failures that count against

@@ -1,7 +1,4 @@
-"""An index that finds the Services that select a pod, without testing the selectors of all Services.
-
-Its users include `agents.feeds.dispatcher`, and the controller that scales idle workloads to zero replicas.
-"""
+"""An index that finds the Services that select a pod, without testing the selectors of all Services."""
 
 from orchestra.control.controllers.network.plans.endpoint_slices import needs_managed_slices
 from orchestra.pb import core
@@ -26,8 +23,8 @@ class ServiceSelectorIndex:
     def service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
         """Updates the index. It is a handler for the informer of Services.
 
-        It indexes only the Services that need managed EndpointSlices: those that have a selector and are not
-        of the type ExternalName.
+        It indexes only the Services for which `needs_managed_slices` is true: those that have a selector and
+        are not of the type ExternalName.
         """
         if old is not None and needs_managed_slices(old):
             label = self._label_by_service.pop((old.metadata.namespace, old.metadata.name))

@@ -2,9 +2,9 @@
 
 The controller in `policy.flow_control` calls these pure functions. As in Kubernetes, a default FlowSchema or
 PriorityLevelConfiguration is either *mandatory* ("exempt" and "catch-all") or *suggested*. The control plane
-*owns* an object if it resets the object's spec to the default. It always owns a mandatory object. A user can
-take over a suggested object by setting its annotation AUTO_UPDATE (`apf.kubernetes.io/autoupdate-spec`) to
-"false".
+*owns* an object if it resets the object's spec to the default. It owns the mandatory objects, except that it
+never resets the exempt priority level. A user can take over a suggested object by setting its annotation
+AUTO_UPDATE (`apf.kubernetes.io/autoupdate-spec`) to "false".
 
 Source: k8s.io/kubernetes/pkg/registry/flowcontrol/ensurer.
 """
