@@ -1,7 +1,8 @@
 """Builds the Node conditions PodNetwork and PoliciesEnforced, which describe how a node's pods are connected.
 
 Kubernetes does not have these conditions. `node_network.py` calls the functions, and the node agent reports
-the results in the Node's status. A node has a pod network if its pods get addresses of their own.
+the results in the Node's status. A node has a pod network if its pods get addresses of their own. Otherwise,
+all its pods run in the node's network namespace, even those that do not set `hostNetwork`.
 
 A `NetworkLayout` has the node's pod CIDR in each IP family. A `RoutingState` says how the pods of other nodes
 are reached: by direct routes or through the VXLAN tunnel. Its `error` is why these could not be set up, if
@@ -31,7 +32,7 @@ def rootless_network(layout: NetworkLayout) -> core.NodeCondition:
     """Returns the condition PodNetwork of a node with a working pod network whose agent is not root.
 
     In Orchestra, a pod without an image runs programs that are installed on the node. On a node whose agent
-    is not root, such a pod shares the node's network. The message calls these "other pods".
+    is not root, such a pod runs in the node's network namespace. The message calls these "other pods".
     """
     message = (
         f"pods with an image get addresses of {_pod_cidrs(layout)} in a user namespace, which slirp4netns "
@@ -77,6 +78,7 @@ def pod_network(
     ]
     if any(override.use_tunnel for override in routing.overrides.values()):
         parts.append("the network drops packets with pods' addresses, so they take the tunnel")
+    # An override's `mtu` is 0 unless the route's MTU has been lowered.
     if any(override.mtu for override in routing.overrides.values()):
         parts.append("the network has a smaller MTU than the node's device")
     if send_only_nodes:

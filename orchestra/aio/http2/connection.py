@@ -87,7 +87,7 @@ class Http2Connection:
         # The chunks of an incomplete frame, and their total size.
         self._partial_frame: list[bytes] = []
         self._partial_bytes = 0
-        # The full size of that frame, or HEADER_BYTES while its header is still incomplete.
+        # The full size of that frame, or HEADER_BYTES (9) while its frame header is still incomplete.
         self._needed_bytes = 0
         # The connection preface that a server still expects, or b"".
         self._preface = b"" if client else frames.PREFACE
@@ -95,6 +95,7 @@ class Http2Connection:
         self._required_frame_type: int | None = frames.SETTINGS
         # A header block that awaits CONTINUATION frames: (stream ID, flags of its HEADERS frame, fragments).
         self._block: tuple[int, int, list[bytes]] | None = None
+        # The total size of those fragments.
         self._block_bytes = 0
         # The connection-level receive window. It is refilled once it falls below half of its full size.
         self._receive_window = max(limits.connection_window_bytes, frames.WINDOW_BYTES_DEFAULT)
@@ -109,7 +110,7 @@ class Http2Connection:
         if self.failure is None:
             try:
                 self._read(data)
-                # This counts the output that has piled up while the socket accepts no more.
+                # `paused_output_bytes` is the output that has piled up since the socket's buffer became full.
                 if self.sender.paused_output_bytes > self._limits.paused_output_bytes_max:
                     raise ConnectionFailure(
                         ErrorCode.ENHANCE_YOUR_CALM, "the peer does not read the responses"
@@ -159,7 +160,7 @@ class Http2Connection:
         unpack = HEADER.unpack_from
         frame_bytes_max = self._limits.frame_bytes_max
         block_bytes_max = self._limits.header_block_bytes_max
-        need = HEADER_BYTES
+        needed_bytes = HEADER_BYTES
         while end - at >= HEADER_BYTES:
             length_and_type, flags, id = unpack(data, at)
             length = length_and_type >> 8
@@ -168,7 +169,7 @@ class Http2Connection:
             start = at + HEADER_BYTES
             stop = start + length
             if stop > end:
-                need = HEADER_BYTES + length
+                needed_bytes = HEADER_BYTES + length
                 break
             at = stop
             kind = length_and_type & 0xFF
@@ -192,7 +193,7 @@ class Http2Connection:
             except StreamFailure as failure:
                 self._reset_stream(id, failure)
         if at < end:
-            self._buffer_partial_frame(data[at:] if at else data, need)
+            self._buffer_partial_frame(data[at:] if at else data, needed_bytes)
 
     def _check_order(self, kind: int, flags: int) -> None:
         if kind != self._required_frame_type or (kind == frames.SETTINGS and flags & ACK):
@@ -201,11 +202,11 @@ class Http2Connection:
         if kind == frames.SETTINGS:
             self._required_frame_type = None
 
-    def _buffer_partial_frame(self, data: bytes, need: int) -> None:
-        """Buffers the beginning of a frame until `need` bytes of it have arrived."""
+    def _buffer_partial_frame(self, data: bytes, needed_bytes: int) -> None:
+        """Buffers the beginning of a frame until it has `needed_bytes` bytes."""
         self._partial_frame.append(data)
         self._partial_bytes = len(data)
-        self._needed_bytes = need
+        self._needed_bytes = needed_bytes
         if self._block is None:
             self._incomplete_since = self._overhead.now
 
@@ -304,9 +305,9 @@ class Http2Connection:
         """
         if self._receive_window < 0:
             raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "more data than the connection's window")
-        whole = max(self._limits.connection_window_bytes, frames.WINDOW_BYTES_DEFAULT)
-        self.sender.output.append(frames.window_update(0, whole - self._receive_window))
-        self._receive_window = whole
+        full_size = max(self._limits.connection_window_bytes, frames.WINDOW_BYTES_DEFAULT)
+        self.sender.output.append(frames.window_update(0, full_size - self._receive_window))
+        self._receive_window = full_size
 
     # Header blocks. Source: RFC 9113 §4.3, §6.2, §6.10, §8.1.
 

@@ -25,7 +25,7 @@ def new_channel(
     """Returns a channel of the configured engine. Without `tls` it uses plain text. Raises: UsageError."""
     # With `server_name`, the server's certificate must be valid for that name instead of the dialed host.
     # Such connections need certificate checks that grpcio does not offer.
-    if _uses_http2() or (tls is not None and tls.server_name):
+    if _uses_own_engine() or (tls is not None and tls.server_name):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
         return Http2Channel(target, keepalive=keepalive, request_bytes_max=request_bytes_max, tls=tls)
@@ -56,7 +56,7 @@ def new_server(
     web: the handler for HTTP requests that are not gRPC calls.
     Raises: UsageError.
     """
-    if _uses_http2() or needs_origin:
+    if _uses_own_engine() or needs_origin:
         from orchestra.aio.rpc.http2.server import Http2Server
 
         return Http2Server(
@@ -66,8 +66,8 @@ def new_server(
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
-            # `is_guarded` means that callers must authenticate. At its connection limit, such a server closes
-            # its oldest unauthenticated connection to make room for a new one.
+            # A server that needs the origin authenticates its callers. With `is_guarded`, a server at its
+            # connection limit closes its oldest unauthenticated connection to make room for a new one.
             is_guarded=needs_origin,
             web=web,
         )
@@ -92,7 +92,7 @@ def new_server(
     )
 
 
-def _uses_http2() -> bool:
+def _uses_own_engine() -> bool:
     name = os.environ.get(ENGINE_VARIABLE) or HTTP2
     if name not in (GRPCIO, HTTP2):
         raise UsageError(f'{ENGINE_VARIABLE} is "{name}": it can be {GRPCIO} or {HTTP2}')

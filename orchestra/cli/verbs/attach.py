@@ -1,9 +1,9 @@
 """Implements `orchestra attach`, which connects to the standard streams of a running container.
 
 It works like `kubectl attach`. `orchestra run` and `orchestra debug` use `attach_when_running` for the
-container that they have just created. An "exchange" is a bidirectional stream that carries the container's
-input and output.
-`session.hint` prints advice on standard error, unless the flag --quiet (`QUIET`) is given.
+container that they have just created. An "exchange" is a bidirectional gRPC stream that carries the
+container's input and output. `session.hint` prints advice on standard error, unless the flag --quiet
+(`QUIET`) is given.
 """
 
 import asyncio
@@ -71,6 +71,7 @@ async def attach_when_running(
                 session, metadata, container, timeout_seconds, seen_version
             )
         except OrchestraError as wait_error:
+            # If an earlier attempt to attach has failed, report that error instead.
             raise attach_error or wait_error from None
         seen_version = pod.metadata.resourceVersion
         if exit_code is None:
@@ -92,7 +93,7 @@ async def _wait_until_started(
 
     The pod's state with the resourceVersion `seen_version` is skipped, because the caller has handled it.
     """
-    reason = "it is not on a node yet"
+    why_not_running = "it is not on a node yet"
     try:
         async with (
             asyncio.timeout(timeout_seconds),
@@ -123,13 +124,13 @@ async def _wait_until_started(
                         return pod, status.state.terminated.exitCode
                     waiting = status.state.waiting
                     waiting_reason = " ".join(filter(None, (waiting.reason, waiting.message)))
-                    reason = start_error or waiting_reason or reason
+                    why_not_running = start_error or waiting_reason or why_not_running
                 if is_pod_finished:
                     # The pod has finished without ever running this container. Report that as exit code 1.
                     return pod, 1
     except TimeoutError:
         pass
-    raise OrchestraError(f'container {container} of pod "{metadata.name}" does not run: {reason}')
+    raise OrchestraError(f'container {container} of pod "{metadata.name}" does not run: {why_not_running}')
 
 
 def _start_error(state: core.ContainerState) -> str:
@@ -143,7 +144,7 @@ async def _attach(session: Session) -> int:
     if len(session.arguments) != 1:
         raise UsageError("one POD or TYPE/NAME is required for attach")
     # If the argument names a workload or a Service, one of its pods is chosen.
-    pod, _named_object = await pod_named(session, session.arguments[0])
+    pod, _pod_or_workload_or_service = await pod_named(session, session.arguments[0])
     if pod.status.phase in FINISHED:
         raise OrchestraError(
             f"cannot attach a container in a completed pod; current phase is {pod.status.phase}"

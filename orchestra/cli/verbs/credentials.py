@@ -7,7 +7,7 @@ file", Orchestra's counterpart of a kubeconfig.
 
 A `Credential` is the cluster's record of one node, user or join token. A join token is identified by its
 `id`, and its `name` field holds the text of --description. A `Session` has the options, the API client and
-the output of one run of a command, and its `warn` prints to standard error.
+the output streams of one run of a command. `Session.warn` prints any text to standard error.
 """
 
 import math
@@ -73,8 +73,8 @@ async def _list_credentials(session: Session, types: Sequence[int]) -> list[tupl
     """Returns the credentials of these types, oldest first, each with its texts for EXPIRES and AGE."""
     session.reject_arguments()
     credentials = [each for each in await session.client.list_credentials() if each.type in types]
+    # A Unix time, like a credential's `created_seconds` and `expires_seconds`.
     now = session.now_ns() // NS_PER_SECOND
-    # Like `now`, `created_seconds` and `expires_seconds` are Unix times.
     rows = []
     for each in sorted(credentials, key=lambda each: (each.created_seconds, each.name)):
         if not each.expires_seconds:
@@ -136,7 +136,7 @@ async def _create_user(session: Session) -> int:
     created = await session.client.create_user(
         name, options.groups, ttl_seconds=ttl, public_key=public_key_of(key) if folder else b""
     )
-    # These are the certificates of the cluster's certificate authorities, as PEM.
+    # The cluster's CA certificates, as PEM. The response has them even if it has no client certificate.
     authorities = created.certificate.authorities
     context = Context(
         server=",".join(masters or created.masters),
@@ -190,7 +190,8 @@ async def _revoke(subject_type: Any, session: Session) -> int:
             if each.type in _ROLE_BY_TOKEN_TYPE and subject_type != "token":
                 session.print_line(f"token/{each.id} revoked")
     if subject_type == "master":
-        # A master has the certificate authority's private key, and the key that encrypts the stored Secrets.
+        # The revoked master knew the certificate authority's private key, and the key that encrypts the
+        # stored Secrets. So the cluster replaces both.
         session.print_line(
             "The certificate authority and the key for Secrets are replaced. Users must run "
             "`orchestra config refresh`. That machine has a copy of every Secret, so change their values."

@@ -66,8 +66,8 @@ async def _dashboard(session: Session) -> int:
     user = (await client.whoami()).name
     settings = session.settings
     # The page opens on all namespaces (""), unless the user names one or may not list pods in all of them.
-    is_restricted = settings.is_namespace_explicit or not await client.can_i("list", "pods")
-    namespace = settings.namespace if is_restricted else ""
+    opens_one_namespace = settings.is_namespace_explicit or not await client.can_i("list", "pods")
+    namespace = settings.namespace if opens_one_namespace else ""
     if page_url:
         session.print_line(
             sign_in_link(page_url, (await client.create_session(int(options.ttl))).code, namespace)
@@ -95,11 +95,12 @@ async def _dashboard(session: Session) -> int:
             with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
                 # On Linux, every user can read the browser's command line, so the secret link must not be in
                 # it. The browser gets the relay's URL with OPEN_PATH (/open) instead. The relay redirects
-                # that to `link`, only once and only for a process of our own Unix user.
+                # that to `link`, only once and only for a process of our own Unix user. On other systems, the
+                # browser gets the link itself, so the relay needs none.
                 relay = BrowserRelay(masters, authorities, link=link if IS_LINUX else "")
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
-                # Both run concurrently until one of them fails or a signal cancels this task.
+                # `first_of` runs both coroutines until one of them fails or a signal cancels this task.
                 await first_of(
                     relay.serve(listener), _open_browser(session, origin + OPEN_PATH if IS_LINUX else link)
                 )

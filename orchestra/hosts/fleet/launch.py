@@ -10,12 +10,14 @@ string" holds the masters' addresses and a token, with which a new master or age
 its own node.
 
 For each `remote`, `host` is its entry in the inventory, `facts` describes the machine, and `installed` is
-what Orchestra has set up there so far. `remote.has_moved` is true if the host's master advertises an address
-that the machine no longer has. `fleet.run_on` does some work on one host and returns whether it succeeded. A
-failure is shown, and excludes the host from the rest of the command.
+what Orchestra has set up there so far. `name` is the name of its node and master in the cluster, and
+`display_name` is its SSH address. `has_moved` is true if the host's master advertises an address that the
+machine no longer has. `fleet.run_on` does some work on one host and returns whether it succeeded. A failure
+is shown, and excludes the host from the rest of the command.
 
-`fleet.cluster.run` runs `orchestra` on a master's host. `wait_until_in_cluster` waits until a master is a
-Raft voter, or until an agent's node is Ready.
+`fleet.cluster.master_hosts()` returns the hosts whose master is known to have joined the cluster, and
+`fleet.cluster.run` runs `orchestra` on one of them. `wait_until_in_cluster` waits until a master is a Raft
+voter, or until an agent's node is Ready.
 """
 
 import json
@@ -55,9 +57,9 @@ class Launch:
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None
-    # The (SSH host name, port) of each host that this command has read from an inventory file. If an earlier
-    # run has set a node label that the file no longer lists, it is removed. A host that is named only on the
-    # command line keeps its labels, because the user need not repeat them there.
+    # The (SSH host name, port) of each host that this command has read from an inventory file. The node of
+    # such a host loses the labels that an earlier run has set and that the file no longer lists. A host that
+    # is named only on the command line keeps its labels, because the user need not repeat them there.
     hosts_in_file: Collection[tuple[str, int]] = ()
     # `remote.restart` returns a note for the user that names the host's init system, such as systemd. These
     # are the notes printed so far, so that none is printed twice.
@@ -105,13 +107,13 @@ class Launch:
         remotes = self.fleet.working
         candidates = [
             preflight.CandidateHost(
-                each.shell,
-                each.host,
-                each.facts,
-                each.name,
-                each.address,
-                each.host.roles,
-                frozenset(each.installed.roles),
+                shell=each.shell,
+                entry=each.host,
+                facts=each.facts,
+                name=each.name,
+                address=each.address,
+                roles=each.host.roles,
+                installed=frozenset(each.installed.roles),
             )
             for each in remotes
         ]
@@ -199,13 +201,13 @@ class Launch:
         await fleet.run_on_each(fleet.remotes, self._finish)
 
     def _label_patch(self, remote: RemoteHost, node: core.Node) -> dict[str, object] | None:
-        """Returns the merge patch for the labels that an agent may not set itself, or None if none is due."""
+        """Returns the merge patch for a node's restricted labels, or None if they need no change."""
         if AGENT not in remote.host.roles:
             return None
         return label_patch(remote.host, node, prune=plans.target_and_port(remote.host) in self.hosts_in_file)
 
     async def _label_node(self, remote: RemoteHost) -> None:
-        """Sets those of the inventory's node labels that need the rights of an administrator."""
+        """Brings the restricted labels of a host's node in line with the inventory."""
         if (
             not restricted_labels(remote.host)
             and plans.target_and_port(remote.host) not in self.hosts_in_file
@@ -258,7 +260,7 @@ class Launch:
         await self._start(remote, role, {**settings, "join": join_string.strip()})
         await cluster.wait_until_in_cluster(remote.name, role)
         if role == AGENT and self.restore is not None:
-            # The restored Node object may still say Ready from the time of the backup, so wait for the agent.
+            # The restored Node may still say Ready from the time of the backup. Wait until the agent answers.
             await cluster.wait_until_connected(remote.name)
         await remote.configure(role, settings)
 

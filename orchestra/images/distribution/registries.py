@@ -51,7 +51,7 @@ class _Config(NamedTuple):
     login: Login | None = None
     # The file names in the order of _TLS_FILES, "" for none.
     tls_files: tuple[str, ...] = ("", "", "")
-    verifies: bool = True
+    verifies_tls: bool = True
 
 
 class Registries:
@@ -106,7 +106,8 @@ class Registries:
         except (OSError, ValueError) as error:
             raise FormatError(f"configs: {host}: tls: {error}") from None
         tls = Tls(authorities, certificate, key)
-        return RegistryEndpoint(url, config.login, tls, config.verifies, namespace=mirrored_registry)
+        # Requests to a mirror carry `namespace` as the query parameter `ns`, as containerd's do.
+        return RegistryEndpoint(url, config.login, tls, config.verifies_tls, namespace=mirrored_registry)
 
 
 def load_registries(path: Path) -> Registries:
@@ -164,6 +165,7 @@ def _mirror(entry: object) -> _Mirror:
         # Go's $1 and ${name} are translated to Python's syntax.
         template = re.sub(r"\$\{?(\w+)\}?", r"\\g<\1>", replacement)
         try:
+            # A trial run, which raises if the pattern or the template is invalid.
             re.sub(pattern, template, "")
         except (re.error, IndexError, TypeError, OverflowError, RecursionError) as error:
             raise FormatError(f"rewrite: {pattern!r}: {error}") from None

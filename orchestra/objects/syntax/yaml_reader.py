@@ -23,6 +23,7 @@ from orchestra.objects.syntax.yaml_errors import explain, explain_foreign_syntax
 _LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 _SEPARATOR = re.compile(r"^---(?=[ \t\r\n]|\Z)", re.MULTILINE)
+# Matches a text that has only directives (`%YAML 1.1`), comments and blank lines.
 _DIRECTIVES = re.compile(r"(?:[ \t\r]*+(?:[%#][^\n]*+)?(?:\n|\Z))*+")
 _INTEGER = re.compile(r"[-+]?(0[xX][0-9a-fA-F]+|0[bB][01]+|0[oO]?[0-7]+|0|[1-9][0-9]*)", re.ASCII)
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?", re.ASCII)
@@ -82,13 +83,13 @@ def _chunks(text: str) -> Iterator[tuple[int, str]]:
     yield line, text[start:]
 
 
-def _read_chunk(text: str, offset: int, budget: Budget) -> Iterator[Document]:
+def _read_chunk(text: str, line_offset: int, budget: Budget) -> Iterator[Document]:
     builder = TreeBuilder(budget)
     try:
-        _check_first_line(text, offset)
+        _check_first_line(text, line_offset)
         for event in yaml.parse(text, Loader=_LOADER):
             if not isinstance(event, yaml.DocumentEndEvent):
-                _feed(builder, event, offset)
+                _feed(builder, event, line_offset)
                 continue
             document = builder.document()
             if document is not None:
@@ -97,27 +98,28 @@ def _read_chunk(text: str, offset: int, budget: Budget) -> Iterator[Document]:
     except Unreadable as problem:
         yield builder.unfinished_document(problem)
     except yaml.MarkedYAMLError as problem:
-        error_for_user = explain(problem, text, offset)
+        error_for_user = explain(problem, text, line_offset)
         yield builder.unfinished_document(error_for_user)
     except yaml.YAMLError as problem:
-        yield builder.unfinished_document(Unreadable(offset + 1, f"not YAML: {str(problem).splitlines()[0]}"))
+        message = f"not YAML: {str(problem).splitlines()[0]}"
+        yield builder.unfinished_document(Unreadable(line_offset + 1, message))
 
 
-def _check_first_line(text: str, offset: int) -> None:
+def _check_first_line(text: str, line_offset: int) -> None:
     """Raises Unreadable if the text begins with a C-style comment or a Markdown code fence.
 
     YAML would read such a text as one string.
     """
-    start = text[: len(text) - len(text.lstrip())].count("\n")
+    blank_lines = text[: len(text) - len(text.lstrip())].count("\n")
     # The message is "" if the first characters begin neither a comment nor a fence.
     message = explain_foreign_syntax(text.lstrip()[:3])
     if message:
-        raise Unreadable(offset + start + 1, f"not YAML: {message}")
+        raise Unreadable(line_offset + blank_lines + 1, f"not YAML: {message}")
 
 
-def _feed(builder: TreeBuilder, event: Any, offset: int) -> None:
+def _feed(builder: TreeBuilder, event: Any, line_offset: int) -> None:
     """Passes one event of PyYAML's parser to the builder."""
-    line = event.start_mark.line + 1 + offset
+    line = event.start_mark.line + 1 + line_offset
     if isinstance(event, yaml.ScalarEvent):
         _scalar(builder, event, line)
     elif isinstance(event, yaml.MappingStartEvent | yaml.SequenceStartEvent):
@@ -143,8 +145,8 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
         return
     _check_tag(event.tag, ("str", "int", "float", "bool", "null"), line)
     anchor = event.anchor or ""
-    is_plain = event.implicit[0] or event.tag in _NON_STRING_TAGS
-    if is_plain:
+    needs_conversion = event.implicit[0] or event.tag in _NON_STRING_TAGS
+    if needs_conversion:
         _check_visible(invisible.around_value(event.value) if event.implicit[0] else "", line)
         # `text` keeps the scalar as it was written, such as `yes` or `0777`.
         builder.scalar(plain_value(event.value), line, text=event.value, anchor=anchor)

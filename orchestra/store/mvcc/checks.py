@@ -122,7 +122,8 @@ def _check_overlaps(ops: Sequence[Op]) -> tuple[set[bytes], list[DeleteRange]]:
     for op in ops:
         if type(op) is Put:
             key = op.key
-            if key in puts or deletes:
+            # An optimization: skip the check if there is nothing that the key could conflict with.
+            if (key in puts) or deletes:
                 _check_put(key, puts, deletes)
             puts.add(key)
     return puts, deletes

@@ -50,7 +50,9 @@ def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], Key
         raise FutureRevision(revision, machine.revision)
     until = revision or machine.revision
     compacted = machine.compact_revision
+    # The oldest revision whose state is still known. FIRST_REVISION is that of a new, empty store.
     since = max(compacted, FIRST_REVISION)
+    # A cheap copy-on-write copy of all current KeyValues.
     snapshot = machine.keys()
     events = machine.history.after(since)
 

@@ -4,10 +4,10 @@ The ingress proxy is the HAProxy that serves Ingresses and Gateways on this node
 that it serves, and has a name such as "nodes/443". A `DesiredConfig` is everything that the proxy should
 serve. Its `listeners` map the name of each front to that front and the addresses to bind for it.
 
-If the node agent is not root, it runs the pods inside a separate network namespace. Without root, one HAProxy
-cannot both listen in the machine's namespace and connect to pods in the other. So the proxy runs in that
-other namespace, and the relay listens on the machine's ports. They are connected by one Unix socket for each
-front, on which the PROXY protocol carries the client's address. `manager.py` runs both.
+If the node agent is not root, it runs the pods inside a separate network namespace. A process without root
+cannot both listen in the machine's namespace and connect to pods. So the proxy runs in the namespace that
+contains the pods, and the relay listens on the machine's ports. The two are connected by one Unix socket for
+each front, on which the PROXY protocol carries the client's address. `manager.py` runs both.
 """
 
 import hashlib
@@ -40,13 +40,13 @@ class RelayController:
     """
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
-        self._current = folder / "current"
+        self._config_dir = folder / "current"
         self._program = program
         self._runtime_api = RuntimeApiClient(folder, version)
 
     def command(self) -> list[str]:
         """Returns the command line."""
-        return command_line(self._program, self._current)
+        return command_line(self._program, self._config_dir)
 
     async def apply(self, desired: DesiredConfig) -> dict[str, str]:
         """Writes the files, and reloads a running HAProxy if they have changed. Raises: ProxyError, OSError.
@@ -58,10 +58,10 @@ class RelayController:
         # The stamp identifies the configuration. It is the only entry of the HAProxy map file routes.map, so
         # the runtime API can tell which configuration a running HAProxy has loaded.
         stamp = hashlib.sha256(text.encode()).hexdigest()[:16]
-        self._current.mkdir(mode=0o750, exist_ok=True)
+        self._config_dir.mkdir(mode=0o750, exist_ok=True)
         for name, content in ((CONFIGURATION, text), ("routes.map", f"{STAMP_KEY} {stamp}\n")):
-            (self._current / "unfinished").write_text(content)
-            os.replace(self._current / "unfinished", self._current / name)
+            (self._config_dir / "unfinished").write_text(content)
+            os.replace(self._config_dir / "unfinished", self._config_dir / name)
         # This is None if the relay is not running.
         loaded_stamp = await self._runtime_api.stamp()
         if loaded_stamp not in (None, stamp):

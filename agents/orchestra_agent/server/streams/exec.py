@@ -88,40 +88,41 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     """Returns once the command has ended and its exit code is sent. Raises: OrchestraError."""
     options = request.exec
     name = running_container_name(worker, request.container)
-    wanted = CommandStreams(options.stdin, options.tty, options.size.rows, options.size.columns)
+    wanted_streams = CommandStreams(options.stdin, options.tty, options.size.rows, options.size.columns)
     runtime = worker.context.runtime
     try:
-        command = await runtime.exec(name, _adapt_kubectl_cp(list(options.command)), wanted)
+        command = await runtime.exec(name, _adapt_kubectl_cp(list(options.command)), wanted_streams)
     except RuntimeFailure as error:
         raise OrchestraError(explain_start_error(error, options.command)) from None
     # A terminal is one file descriptor for input and output. Otherwise there are stdin, if requested, stdout
     # and stderr.
     files = [AsyncFile(fd) for fd in command.streams]
     outputs = files if options.tty else files[-2:]
-    ended = False
+    has_exited = False
     try:
         # `call` is a gRPC stream to the API server, which relays it to and from the client. Each keyword of
         # `send` is a field of the message to the client.
         await call.send(opened=True)
-        # `receive` starts a task that passes each message from the client to this function.
-        call.receive(Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty).write)
+        stdin = Stdin(files[0] if options.stdin or options.tty else None, tty=options.tty)
+        # `receive` starts a task that calls `stdin.write` with each message from the client.
+        call.receive(stdin.write)
         async with asyncio.TaskGroup() as tasks:
             for source, field in zip(outputs, ("data", "stderr"), strict=False):
                 # `copy` reads the file to its end, and sends each chunk as `send(data=...)` or `stderr=...`.
                 tasks.create_task(call.copy(source, field))
-            code = await command.ended
-            ended = True
+            exit_code = await command.ended
+            has_exited = True
             # The command's background processes may keep the streams open. `finish` makes the copy tasks end
             # once they have read the bytes that are already buffered.
             for source in outputs:
                 source.finish()
-        await call.send(exit_code=code)
+        await call.send(exit_code=exit_code)
     finally:
         for file in files:
             file.close()
         # If the client has left early, send the command SIGHUP. With the option `outlasts_call`, the client
         # has asked to leave it running.
-        if not ended and not options.outlasts_call:
+        if not has_exited and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 # `command.name` is the runtime's identifier for this running command.
                 await runtime.hang_up(command.name)

@@ -22,7 +22,7 @@ class UnreadBody:
     """Discards the rest of a request body after the response has been sent.
 
     RFC 9113 §8.1 allows resetting the stream at once, but curl then throws the response away. So the stream
-    is reset only if more than _DROPPED_BYTES_MAX follow.
+    is reset only if the client sends more than _DROPPED_BYTES_MAX bytes, or takes too long to finish.
     """
 
     __slots__ = ("_bytes_left", "_sender", "_stream")

@@ -38,7 +38,7 @@ _FIELD_BYTES_MAX: Final = 32 << 10
 _CHUNK_BYTES: Final = 1 << 18
 # How long closing a WebSocket waits for the client's Close frame.
 _CLOSE_SECONDS: Final = 2.0
-_MESSAGE_BYTES_MAX: Final = 4 << 20
+_WEBSOCKET_MESSAGE_BYTES_MAX: Final = 4 << 20
 # The limit for a WebSocket that transfers files, as in Kubernetes. Kubernetes' Python client sends a whole
 # file as one message.
 _BULK_BYTES_MAX: Final = 32 << 20
@@ -71,6 +71,7 @@ class Http1Server:
     def __init__(self, server: ServerState, handler: HttpHandler) -> None:
         self._server = server
         self._handler = handler
+        # With `handler_cancellation`, aiohttp cancels a request's task when its client disconnects.
         self._web = web.Server(self._handle, handler_cancellation=True)
 
     def protocol(self, origin: RequestOrigin) -> asyncio.Protocol:
@@ -89,7 +90,7 @@ class Http1Server:
 
     async def _handle(self, inner: web.BaseRequest) -> web.StreamResponse:
         request = _Request(inner)
-        # `calls` has the server's gRPC calls and HTTP requests in progress. `ended` removes this one.
+        # At shutdown, the server waits for the requests in `calls`. `ended` removes this one again.
         self._server.calls.add(request)
         try:
             reply = await self._handler(request)
@@ -161,7 +162,7 @@ class _Request(HttpRequest):
             raise ConnectionResetError("the request's body is malformed") from error
 
     async def begin(self, status: int, headers: Headers) -> None:
-        """Starts a streamed response. `has_begun` records that the response's status has been sent."""
+        """Starts a streamed response by sending its status and headers."""
         self.has_begun = True
         self._response = web.StreamResponse(status=status, headers=_headers(headers))
         await self._response.prepare(self._inner)
@@ -193,10 +194,10 @@ class _Request(HttpRequest):
             compress=False,
             timeout=LINGER_SECONDS if is_bulk else _CLOSE_SECONDS,
             autoclose=not is_bulk,
-            max_msg_size=_BULK_BYTES_MAX if is_bulk else _MESSAGE_BYTES_MAX,
+            max_msg_size=_BULK_BYTES_MAX if is_bulk else _WEBSOCKET_MESSAGE_BYTES_MAX,
         )
         if not protocol and "Sec-WebSocket-Protocol" in self._inner.headers:
-            # aiohttp would log the subprotocols that the client offers, and one may contain a bearer token.
+            # aiohttp would log the subprotocols that the client offers, which may include a bearer token.
             headers = self._inner.headers.copy()
             del headers["Sec-WebSocket-Protocol"]
             self._inner = self._inner.clone(headers=headers)

@@ -13,8 +13,8 @@ store revision, so that the leader can send only the later changes. It also has 
 objects. If that equals the table's digest, the agent is up to date, whatever its revision.
 
 A pod gets environment variables for the Services of its namespace, so a node must learn of a new Service
-before it gets a pod that was created later. Such a change can be sent ahead of the pod without waiting for
-`seal`, as a *preview*. Its *scope* is the namespace of the pods that it must precede, or ALL_PODS.
+before it gets a pod that was created later. The Service's update can be sent ahead of the pod without waiting
+for `seal`, as a *preview*. Its *scope* is the namespace of the pods that it must precede, or ALL_PODS.
 """
 
 from collections import OrderedDict, deque
@@ -32,9 +32,10 @@ ALWAYS_NEW: Final = 1 << 62
 ALL_PODS: Final = ""
 # How many removed objects are remembered for agents that are behind.
 REMOVALS_MAX: Final = 8192
-# How many chunks are kept. An agent that is further behind gets the newest state of each changed object.
+# How many chunks are kept. An agent that is further behind gets one *catch-up* chunk instead, with the newest
+# state of each changed object.
 CHUNKS_MAX: Final = 4
-# How many chunks for such agents are cached.
+# How many catch-up chunks are cached.
 _CATCH_UPS_MAX: Final = 8
 _DIGEST_BYTES: Final = 16
 _REVISION_BYTES: Final = 8
@@ -87,7 +88,7 @@ class SharedTable:
         self._catch_ups: dict[int, Chunk] = {}
 
     def next_position_number(self) -> int:
-        """Returns the number of the first position that includes all changes so far."""
+        """Returns the number of the first position that includes all changes so far. Each seal adds 1."""
         return self.position.number + 1 if self.unsealed_count else self.position.number
 
     def put(self, key: Hashable, entry: SharedEntry, precedes: str | None = None) -> bool:
@@ -128,8 +129,9 @@ class SharedTable:
     def seal(self, revision: int, drain_version: int) -> None:
         """Closes the changes so far into a chunk. The arguments become fields of the new `TablePosition`.
 
-        The changes must include everything up to the store's `revision`. `drain_version` is the sequence
-        number of the last EndpointSlice change that removed a ready endpoint. The table only stores it.
+        The changes must include everything up to the store's `revision`. `drain_version` is a counter that
+        rises whenever a pod stops being a ready endpoint of a Service. The table only stores it. From the
+        positions that agents acknowledge, the leader can then tell when no node routes to that pod any more.
         """
         # For each changed object: its previous entry, if any, and its new entry.
         changes: list[tuple[SharedEntry | None, SharedEntry]] = []

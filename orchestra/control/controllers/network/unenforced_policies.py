@@ -26,7 +26,7 @@ from orchestra.pb import core, networking
 from orchestra.store.informer import BY_NODE, latest
 
 # Events expire after an hour, so the warnings are repeated.
-_REPEAT_NS: Final = 1800 * NS_PER_SECOND
+_REPEAT_INTERVAL_NS: Final = 1800 * NS_PER_SECOND
 
 
 class UnenforcedPoliciesReconciler:
@@ -53,7 +53,7 @@ class UnenforcedPoliciesReconciler:
 
     def all_keys(self) -> list[str]:
         """Returns the keys to reconcile at startup."""
-        return list(self._unenforcing_nodes) if self._policies else []
+        return list(self._unenforcing_nodes) if len(self._policies) > 0 else []
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         # `latest` returns `new`, or `old` if the node was deleted.
@@ -64,7 +64,7 @@ class UnenforcedPoliciesReconciler:
             self._warned.pop(name, None)
         elif self._unenforcing_nodes.get(name) != why:
             self._unenforcing_nodes[name] = why
-            if self._policies:
+            if len(self._policies) > 0:
                 self.queue.add(name)
 
     def _policy_changed(
@@ -75,15 +75,15 @@ class UnenforcedPoliciesReconciler:
             self.queue.add(name)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if self._policies and new is not None and new.spec.nodeName in self._unenforcing_nodes:
+        if len(self._policies) > 0 and new is not None and new.spec.nodeName in self._unenforcing_nodes:
             self.queue.add(new.spec.nodeName)
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Warns about the pods on one node that a policy selects."""
         now_ns = self._now_ns()
-        repeat_ns, warned = self._warned.pop(key, (now_ns, set()))
-        if repeat_ns <= now_ns:
-            repeat_ns = now_ns + _REPEAT_NS
+        repeat_at_ns, warned = self._warned.pop(key, (now_ns, set()))
+        if repeat_at_ns <= now_ns:
+            repeat_at_ns = now_ns + _REPEAT_INTERVAL_NS
             warned = set()
         if not (why := self._unenforcing_nodes.get(key)):
             return DONE
@@ -93,9 +93,9 @@ class UnenforcedPoliciesReconciler:
                 await asyncio.sleep(0)
         if not warned:
             return DONE
-        self._warned[key] = repeat_ns, warned
-        # Run again at `repeat_ns`. Changes of pods may queue the node earlier, but at most once a second.
-        return requeue_at(repeat_ns, now_ns, cooldown_ns=NS_PER_SECOND)
+        self._warned[key] = repeat_at_ns, warned
+        # Run again at `repeat_at_ns`. Changes of pods may queue the node earlier, but at most once a second.
+        return requeue_at(repeat_at_ns, now_ns, cooldown_ns=NS_PER_SECOND)
 
     def _warn(self, pod: core.Pod, why: str, warned: set[str]) -> None:
         where = f'pod "{pod.metadata.name}" on node "{pod.spec.nodeName}"'

@@ -185,7 +185,7 @@ _DRIVERS: Mapping[str, tuple[str, str, Mapping[str, str]]] = {
     ),
 }
 # For these drivers a PersistentVolume uses another type than a pod does, such as RBDPersistentVolumeSource
-# instead of RBDVolumeSource. Each value has the texts for the fields that only the former has.
+# instead of RBDVolumeSource. Each value has the texts for the fields that the pod's type lacks.
 _PERSISTENT: Mapping[str, Mapping[str, str]] = {
     **{name: {} for name in ("cephfs", "cinder", "flexVolume", "iscsi", "rbd", "scaleIO", "storageos")},
     "azureFile": {"secretNamespace": "The secret's namespace. Default: the pod's."},
@@ -200,14 +200,14 @@ _PERSISTENT: Mapping[str, Mapping[str, str]] = {
     "glusterfs": {"endpointsNamespace": "The namespace of the Endpoints. Default: the claim's."},
 }
 # The text for each field that selects a driver, such as `Volume.rbd` and `PersistentVolumeSpec.rbd`.
-_FIELDS = {
+_DRIVER_FIELD_DOCS = {
     name: f"{description} Orchestra's nodes cannot mount this type of volume."
     for name, (_, description, _) in _DRIVERS.items()
 }
 
 DRIVER_DOCS: Mapping[str, Mapping[str, str]] = {
-    "Volume": _FIELDS,
-    "PersistentVolumeSpec": {name: text for name, text in _FIELDS.items() if name != "gitRepo"},
+    "Volume": _DRIVER_FIELD_DOCS,
+    "PersistentVolumeSpec": {name: text for name, text in _DRIVER_FIELD_DOCS.items() if name != "gitRepo"},
     **{
         f"{prefix}VolumeSource": {"": description, **fields}
         for prefix, description, fields in _DRIVERS.values()

@@ -1,7 +1,7 @@
 """Decides whether a user may make a request, by RBAC and the Node authorizer, from cached objects.
 
-`filters/gate.py` asks it for each call. Authentication and the admission plugins also use its caches, to look
-up objects such as ServiceAccounts and Namespaces.
+`filters/gate.py` asks it for each API request. The admission plugins and the authentication code use its
+caches too, to look up objects such as ServiceAccounts and Namespaces.
 
 `Attributes` describes a request by its verb, API group, resource, namespace and name.
 
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 
 # The name of the index of bindings by their subjects.
 _BY_SUBJECT: Final = "subject"
-# Limits on the bindings and roles that one decision may examine.
-_RULES_MAX: Final = 2000
+# Limits on what one decision may examine: the number of rules plus bindings, and the roles' total size.
+_RULES_AND_BINDINGS_MAX: Final = 2000
 _ROLES_BYTES_MAX: Final = 512 << 10
 
 
@@ -135,21 +135,21 @@ class CachingAuthorizer:
         Raises: Forbidden if there are too many. Without a limit, a namespace's admin could make each decision
         take seconds.
         """
-        seen = set()
-        steps = 0
-        size = 0
+        seen_roles = set()
+        rules_and_bindings = 0
+        roles_bytes = 0
         for binding in self._bindings(user, namespace):
             role = self.role_of(binding)
             rules: Sequence[rbac.PolicyRule] = ()
-            if role is not None and id(role) not in seen:
-                seen.add(id(role))
+            if role is not None and id(role) not in seen_roles:
+                seen_roles.add(id(role))
                 rules = role.rules
-                size = size + role.ByteSize()
-            steps += 1 + len(rules)
-            if steps > _RULES_MAX or size > _ROLES_BYTES_MAX:
+                roles_bytes += role.ByteSize()
+            rules_and_bindings += 1 + len(rules)
+            if rules_and_bindings > _RULES_AND_BINDINGS_MAX or roles_bytes > _ROLES_BYTES_MAX:
                 raise Forbidden(
-                    f'the roles of User "{user.name}" here have more than {_RULES_MAX} rules and bindings, '
-                    "or 512 KiB: remove some"
+                    f'the roles of User "{user.name}" here have more than {_RULES_AND_BINDINGS_MAX} '
+                    "rules and bindings, or 512 KiB: remove some"
                 )
             yield from rules
 

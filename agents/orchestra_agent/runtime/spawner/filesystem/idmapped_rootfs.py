@@ -33,16 +33,17 @@ def build(
 ) -> list[tuple[int, MountSpec]]:
     """Mounts a container's root like `rootfs.build`, and returns each volume with its file descriptor.
 
-    `users` is the pod's user namespace, and `users.first_id` is the node's uid and gid for the pod's root
-    user. Files that this process creates from now on belong to that user. `node` has the parts of the root
-    that all containers on the node share, and `pod` has those that the containers of this pod share.
+    It runs in the forked process that will become the container. `users` is the pod's user namespace, and
+    `users.first_id` is the node's uid and gid for the pod's root user. Files that this process creates from
+    now on belong to that user. `node` has the parts of the root that all containers on the node share, and
+    `pod` has those that the containers of this pod share.
     """
     # The overlay layers that Orchestra creates itself.
     builtin_layers = (
         # Supplies the mount points that an image may lack.
         node.mount_points_layer,
-        # An almost empty layer. It stands in for the image if a container has none, and may see only selected
-        # paths of the node.
+        # An almost empty layer, used in place of an image for a container that runs a program of the node but
+        # may see only selected paths of the node.
         node.image_layer,
         # Hides the node's /tmp, /run and Orchestra's data from a container that sees the node's files.
         f"{node.directory}/node",

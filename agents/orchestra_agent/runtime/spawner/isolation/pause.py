@@ -51,7 +51,7 @@ _MACHINES = {
 }
 # The address at which the file is loaded, and its segment's permissions (PF_R | PF_X).
 _ADDRESS = 0x400000
-_READ_AND_RUN = 5
+_READ_AND_EXECUTE = 5
 
 
 def program(machine: str) -> bytes:
@@ -73,9 +73,9 @@ def program(machine: str) -> bytes:
     )  # fmt: skip
     # The program header: Elf64_Phdr or Elf32_Phdr in elf(5), which differ in the position of p_flags.
     segment = (
-        struct.pack("<IIQQQQQQ", 1, _READ_AND_RUN, 0, _ADDRESS, _ADDRESS, size, size, 0x1000)
+        struct.pack("<IIQQQQQQ", 1, _READ_AND_EXECUTE, 0, _ADDRESS, _ADDRESS, size, size, 0x1000)
         if is_64_bit
-        else struct.pack("<IIIIIIII", 1, 0, _ADDRESS, _ADDRESS, size, size, _READ_AND_RUN, 0x1000)
+        else struct.pack("<IIIIIIII", 1, 0, _ADDRESS, _ADDRESS, size, size, _READ_AND_EXECUTE, 0x1000)
     )
     return identity + head + segment + code
 

@@ -60,15 +60,15 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     not programmed while one of its certificates has expired or is not valid yet.
     """
     listeners = {each.name: _listener_programmed(plan, each, observed) for each in plan.listeners}
-    resolved = {each.name: each.resolved for each in plan.listeners}
+    resolved_refs = {each.name: each.resolved for each in plan.listeners}
     certificate_errors = []
     for listener in plan.listeners:
         if why := _why_certificate_invalid(listener, observed.now):
-            resolved[listener.name] = ConditionValue(False, "InvalidCertificateRef", why)
+            resolved_refs[listener.name] = ConditionValue(False, "InvalidCertificateRef", why)
             certificate_errors.append(f'Clients refuse the listener "{listener.name}". {why}')
     if not plan.accepted.is_true:
         return ProgrammedStatus(
-            [], ConditionValue(False, "Invalid", plan.accepted.message), listeners, resolved
+            [], ConditionValue(False, "Invalid", plan.accepted.message), listeners, resolved_refs
         )
     addresses = [*_node_addresses(plan, observed), *_service_addresses(plan, observed)]
     # The requested addresses are the values of the Gateway's spec.addresses.
@@ -98,7 +98,7 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     ]
     # `ip_problem` returns a message if the text is not an IP address.
     typed = [{"type": "Hostname" if ip_problem(each) else "IPAddress", "value": each} for each in shown]
-    return ProgrammedStatus(typed, programmed, listeners, resolved)
+    return ProgrammedStatus(typed, programmed, listeners, resolved_refs)
 
 
 def next_certificate_change(plan: GatewayPlan, now: int) -> int | None:
@@ -148,12 +148,17 @@ def _node_addresses(plan: GatewayPlan, observed: ObservedGateway) -> list[str]:
         return []
     # A node that has to listen on another port, such as 8080 in place of 80, does not count. `node.port` is
     # its actual port, and `public_addresses` are its ExternalIPs, or else its InternalIPs.
-    first, *others = (
+    nodes_of_first_port, *nodes_of_other_ports = (
         [node.public_addresses for node in observed.front_statuses[front.name].nodes if node.port == port]
         for port, front in plan.node_fronts.items()
     )
-    complete = [addresses for addresses in first if all(addresses in each for each in others)]
-    return list(dict.fromkeys(address for addresses in complete for address in addresses))
+    # Each node is represented by its addresses.
+    serving_all_ports = [
+        addresses
+        for addresses in nodes_of_first_port
+        if all(addresses in nodes for nodes in nodes_of_other_ports)
+    ]
+    return list(dict.fromkeys(address for addresses in serving_all_ports for address in addresses))
 
 
 def _service_addresses(plan: GatewayPlan, observed: ObservedGateway) -> Sequence[str]:
