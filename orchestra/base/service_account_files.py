@@ -6,7 +6,7 @@ configuration.
 
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
 # The environment variable that tells a container which folder has these files. That is normally MOUNT_PATH.
-# Orchestra can also run containers as plain processes, without mounts. It is then a folder of the node.
+# For a container that Orchestra runs as a plain process, without mounts, it is a path on the node instead.
 FOLDER_VARIABLE = "ORCHESTRA_SERVICE_ACCOUNT"
 
 # The names of the files in the folder.

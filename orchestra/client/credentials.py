@@ -1,7 +1,8 @@
 """Finds the address of a cluster's masters (API servers), and the credentials with which a client calls them.
 
 The sources are, in order of precedence: ORCHESTRA_* environment variables, a context of the configuration
-file (`contexts.py`), and the ServiceAccount of the pod that the program runs in.
+file, and the ServiceAccount of the pod that the program runs in. The configuration file is like a kubeconfig
+(see `contexts.py`), and ORCHESTRA_CONFIG overrides its path.
 """
 
 import os
@@ -24,8 +25,8 @@ _FILE_BYTES_MAX: Final = 1 << 20
 class Credentials(NamedTuple):
     """How a client authenticates the server and itself.
 
-    Without any credentials, a client uses no TLS. A cluster without authentication accepts such a client. By
-    default, so does a master if the client runs on the same machine, as root or as the master's Unix user.
+    Without any credentials, a client uses no TLS. Such a client is accepted if the cluster's authentication
+    is off. By default, it is also accepted if it runs on the master's machine, as root or the master's user.
 
     authorities, certificate, key: the trusted CA certificates, the client certificate and its key, as PEM.
     token, token_file: a bearer token, or a file with one. The file is read for each call, since a pod's token
@@ -47,8 +48,8 @@ class Credentials(NamedTuple):
     def tls(self, address: str) -> "Tls | None":
         """Returns the TLS settings for an address, or None for plain text.
 
-        Raises: UsageError if a secret would be sent unencrypted to another machine, or a certificate without
-        TLS.
+        Raises: UsageError if there are no CA certificates, which TLS needs, but there is a client certificate
+        or a token would be sent to another machine.
         """
         if self.authorities:
             from orchestra.aio.rpc.contract import Tls

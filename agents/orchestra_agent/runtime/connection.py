@@ -41,6 +41,7 @@ class SpawnerConnection:
     async def read(self) -> bytes:
         """Returns the next frame. Raises: OSError when the spawner has closed the connection."""
         while True:
+            # Until the 4 bytes of the length have arrived, FRAME_MAX is a placeholder that keeps us waiting.
             size = int.from_bytes(self._received[:4], "big") if len(self._received) >= 4 else FRAME_MAX
             if len(self._received) >= 4 + size:
                 frame = bytes(self._received[4 : 4 + size])
@@ -92,6 +93,8 @@ class SpawnerConnection:
             # recv_fds may ignore MSG_CMSG_CLOEXEC. A subprocess of the agent must not inherit these
             # descriptors, or it would keep the sockets and Linux namespaces that they refer to open.
             os.set_inheritable(fd, False)
+        # MSG_CTRUNC means that the kernel has dropped descriptors. Even an empty list is then queued, so that
+        # later frames still get their own lists.
         if fds or flags & socket.MSG_CTRUNC:
             self._descriptors.append(fds)
         self._received += data

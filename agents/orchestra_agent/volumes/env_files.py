@@ -22,8 +22,8 @@ def env_file_reader(
     That function returns None for a missing file, and raises EnvironmentFailure, also for files over 1 MiB.
 
     In-memory volumes are mounted only in the mount namespace of the spawner, the process that starts
-    containers. `spawner_root` is a path to the root directory of that namespace, such as /proc/self/fd/7, and
-    is put before each volume's path. It is "" if the spawner shares the mount namespace of this process.
+    containers. `spawner_root` is put before each volume's path. It is /proc/self/fd/N, where N is an open
+    descriptor of that namespace's root directory, or "" if this process is in the same mount namespace.
     """
 
     def read(volume: str, path: str) -> str | None:

@@ -29,9 +29,9 @@ class ControlFrames:
     Orchestra adds to HTTP/2. It asks the server to keep the connection open even if pings go unanswered,
     because the client may be too busy to answer them.
 
-    `sender` has the open streams, the flow-control windows and the bytes to write (`output`). Notifications
-    for the connection's user are appended to `sender.events`, as (kind, stream or None, data that depends on
-    the kind, whether the stream has ended). The kinds, such as READY and PONG, are defined in `stream.py`.
+    `sender` has the open streams, the flow-control windows and the bytes to write (`output`). Events for the
+    code that uses the connection are appended to `sender.events`, as (kind, stream or None, data that depends
+    on the kind, whether the stream has ended). The kinds, such as READY and PONG, are defined in `stream.py`.
     """
 
     def __init__(
@@ -52,6 +52,7 @@ class ControlFrames:
         self._ping_delay_seconds = limits.ping_delay_seconds
         # The payload of the ping whose acknowledgment is being delayed, or b"".
         self._delayed_ping = b""
+        # A ping that arrives before this time has its acknowledgment delayed.
         self._delays_pings_until = 0.0
         # Whether the peer's first SETTINGS frame has arrived.
         self._is_ready = False
@@ -59,19 +60,19 @@ class ControlFrames:
         self._is_draining = False
         # Whether the final GOAWAY has been sent.
         self.refuses_new_streams = False
-        own = {
+        own_settings = {
             frames.MAX_CONCURRENT_STREAMS: limits.streams_max,
             frames.INITIAL_WINDOW_SIZE: limits.stream_window_bytes,
             frames.MAX_FRAME_SIZE: limits.frame_bytes_max,
             frames.MAX_HEADER_LIST_SIZE: limits.header_list_bytes_max,
         }
         if may_stall:
-            own[frames.MAY_STALL] = 1
+            own_settings[frames.MAY_STALL] = 1
         if client:
-            own[frames.ENABLE_PUSH] = 0
-            own.pop(frames.MAX_CONCURRENT_STREAMS)
+            own_settings[frames.ENABLE_PUSH] = 0
+            own_settings.pop(frames.MAX_CONCURRENT_STREAMS)
             self._sender.output.append(frames.PREFACE)
-        self._sender.output.append(frames.settings(own))
+        self._sender.output.append(frames.settings(own_settings))
         increment = limits.connection_window_bytes - frames.WINDOW_BYTES_DEFAULT
         if increment > 0:
             self._sender.output.append(frames.window_update(0, increment))
@@ -86,8 +87,9 @@ class ControlFrames:
     def is_idle(self, id: int) -> bool:
         """Whether neither side has opened the stream yet. Source: RFC 9113 §5.1."""
         # Clients use odd stream IDs.
-        own = bool(id & 1) == self._client
-        return id == 0 or id > (self._sender.last_local_stream_id if own else self.last_peer_stream_id)
+        is_local_id = bool(id & 1) == self._client
+        last_opened_id = self._sender.last_local_stream_id if is_local_id else self.last_peer_stream_id
+        return id == 0 or id > last_opened_id
 
     # Settings. Source: RFC 9113 §6.5.
 
@@ -98,7 +100,7 @@ class ControlFrames:
             raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a SETTINGS frame has the wrong size")
         self._overhead.charge(FRAME_COST)
         if flags & ACK:
-            # Our INITIAL_WINDOW_SIZE takes effect only now.
+            # The streams' receive windows change to our INITIAL_WINDOW_SIZE only now.
             self._sender.settings_acknowledged()
             return
         for setting, value in struct.iter_unpack(">HI", payload):
@@ -136,6 +138,7 @@ class ControlFrames:
     def _on_window(self, id: int, _: int, payload: bytes) -> None:
         if len(payload) != 4:
             raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "a WINDOW_UPDATE frame has the wrong size")
+        # The mask drops the reserved top bit.
         increment = int.from_bytes(payload, "big") & frames.WINDOW_BYTES_MAX
         if increment < SMALL_WINDOW_UPDATE_BYTES:
             self._overhead.charge(FRAME_COST)
@@ -179,7 +182,7 @@ class ControlFrames:
         """Acknowledges a ping, or delays that if the previous acknowledgment was recent.
 
         If a ping is already being delayed, both are acknowledged at once. A delay causes a PING_DELAYED
-        event, whose value is the seconds after which its handler must call `answer_ping`.
+        event, whose data is the number of seconds after which its handler must call `answer_ping`.
         """
         # `now` is the time at which the connection began to parse the current input.
         now = self._overhead.now

@@ -73,6 +73,7 @@ def etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...],
 
 
 def _access(options: Any, scheme: str, tls_flags: list[str]) -> EtcdAccess:
+    """Returns the TLS settings and the login. `tls_flags` names those of _TLS_FILES that the user has set."""
     if tls_flags and scheme == "http://":
         raise UsageError(f"--{tls_flags[0]} is for TLS: use --store=https://HOST:PORT")
     if bool(options.etcd_certfile) != bool(options.etcd_keyfile):
@@ -104,16 +105,16 @@ def _read_authorities(path: str) -> bytes:
     return data
 
 
-def _read_key(certificate: str, key: str) -> bytes:
-    data = _read("--etcd-keyfile", key)
+def _read_key(certificate_path: str, key_path: str) -> bytes:
+    data = _read("--etcd-keyfile", key_path)
     if data:
         try:
             # Without the empty password, OpenSSL would ask for one on the terminal if the key is encrypted.
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(certificate, key, password="")
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(certificate_path, key_path, password="")
         except ssl.SSLError as error:
             raise UsageError(
-                f"--etcd-keyfile: {key} is not the key of the certificate in {certificate}, both in PEM and "
-                "the key without a password"
+                f"--etcd-keyfile: {key_path} is not the key of the certificate in {certificate_path}, both "
+                "in PEM and the key without a password"
             ) from error
     return data
 

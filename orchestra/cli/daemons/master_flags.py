@@ -70,7 +70,11 @@ FLAGS = (
     # This is --config, a file with values for the other flags.
     CONFIG,
     Flag("name", "The name of this master, unique in the cluster.", default="m1"),
-    Flag("data-dir", "The directory of the store and of pushed images.", default=DEFAULT_DATA_DIR),
+    Flag(
+        "data-dir",
+        "The directory of the store, and of the container images that are pushed to the cluster.",
+        default=DEFAULT_DATA_DIR,
+    ),
     Flag(
         "listen",
         "The address on which the API listens (HOST:PORT).",
@@ -86,7 +90,8 @@ FLAGS = (
     *address_flags.FLAGS,
     Flag(
         "peer-listen",
-        "The address for other masters (HOST:PORT; default: none, for the only master of a cluster).",
+        "The address on which to listen for Raft traffic from other masters (HOST:PORT; default: none, for "
+        "the only master of a cluster).",
         check=check_address,
     ),
     Flag(
@@ -163,8 +168,8 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         raise UsageError("--node-lease must be at least 1s: agents could not renew a shorter one in time")
     if options.watch_progress_notify_interval <= 0:
         raise UsageError("--watch-progress-notify-interval must be more than 0, such as 10m")
-    # `dns_subdomain` returns a description of the problem if the name is invalid.
-    if dns_subdomain(options.name):
+    name_problem = dns_subdomain(options.name)
+    if name_problem:
         raise UsageError(
             f'--name takes lower case letters, digits, "-" and ".", such as m1; got "{options.name}"'
         )
@@ -200,11 +205,12 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         maintenance=maintenance_flags.maintenance_settings(options),
         etcd=etcd,
         etcd_access=etcd_access,
+        # The cluster's IP address ranges, such as --pod-cidr.
         ranges=network_flags.requested_ranges(options),
         acme=acme_flags.acme_settings(options),
         backups=backup_flags.backup_settings(options),
         processes=_processes(options.processes),
-        # The master starts its additional processes once the cluster has this many nodes, so with 0 at once.
+        # With "auto", extra processes start only once the cluster has SPLIT_NODES nodes. 0 means at once.
         split_nodes=SPLIT_NODES if options.processes == "auto" else 0,
         history_seconds=options.history_interval,
     )
@@ -252,7 +258,8 @@ def initial_cluster(words: list[str]) -> dict[str, str]:
             raise UsageError(f'--initial-cluster takes NAME=HOST:PORT pairs, got "{word}"')
         if name in found:
             raise UsageError(f"--initial-cluster names {name} twice")
-        if dns_subdomain(name):
+        name_problem = dns_subdomain(name)
+        if name_problem:
             raise UsageError(f'--initial-cluster: "{name}" is not a valid name')
         address = _reachable_address("--initial-cluster", address)
         other = next((known for known, known_address in found.items() if known_address == address), "")

@@ -30,17 +30,17 @@ if TYPE_CHECKING:
 
 
 async def _create_object(kind: Kind[Any], session: Session) -> int:
-    # `changes.create` sends the object to the API and prints the result. It honors --dry-run.
-    # `changes.finish` prints the object if --output asks for it.
-    changes = ChangePrinter(session)
+    # `printer.create` sends the object to the API and prints the result. It honors --dry-run.
+    # `printer.finish` prints the object if --output asks for it.
+    printer = ChangePrinter(session)
     obj = kind.new()
     obj.metadata.name = session.single_argument(what="NAME")
     if kind in (ROLE, CLUSTER_ROLE):
         await _fill_role(obj, session)
     elif kind is not SERVICE_ACCOUNT:
         _fill_binding(obj, session)
-    await changes.create(obj)
-    changes.finish()
+    await printer.create(obj)
+    printer.finish()
     return 0
 
 
@@ -117,11 +117,7 @@ async def _create_token(session: Session) -> int:
 # Flags of the types "list" and "array" may be repeated. Only the values of a "list" are split at commas.
 _ROLE_FLAGS = (
     Flag("verb", "The verbs that the role allows.", type="list"),
-    Flag(
-        "resource",
-        "The resources that it covers, such as pods, pods/log or keys.orchestra.dev.",
-        type="list",
-    ),
+    Flag("resource", "The resources that it covers, such as pods, pods/log or jobs.batch.", type="list"),
     Flag("resource-name", "Restrict the role to the object with this name; may be repeated.", type="array"),
 )
 _CLUSTER_ROLE_FLAGS = (

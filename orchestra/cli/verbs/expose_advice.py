@@ -1,7 +1,7 @@
 """The last step of `orchestra expose --host`: probes the new URLs, and prints what the user still has to do.
 
-That may be to create a DNS record, or to trust the cluster's root certificate. The command creates an Ingress
-for a host name, and `expose_host.py` calls this module after it has stored the Ingress. A certificate's
+The user may have to create a DNS record, or to trust the cluster's root certificate. `expose --host` creates
+an Ingress for a host name, and `expose_host.py` calls this module once the Ingress is stored. A certificate's
 issuer is either an ACME authority such as Let's Encrypt (`https.ACME`), or the cluster's own CA
 (`https.CLUSTER`).
 
@@ -136,8 +136,8 @@ async def wait_and_advise(
 
     outcomes = await asyncio.gather(*map(probe, routes))
     if unserved_reason := next((each.why_not for each in outcomes if not each.addresses), ""):
-        # The Ingress has no address. The reason is the message of its Warning Events, or NO_CONTROLLER if it
-        # has none. NO_CONTROLLER is no error: a third-party controller may be slow, or publish no address.
+        # The Ingress has no address. The reason is the message of its Warning Events, or else NO_CONTROLLER.
+        # That one is no error, because a third-party controller may be slow, or publish no address.
         if unserved_reason != NO_CONTROLLER:
             session.warn(
                 f"error: the ingress {metadata.name} is stored, but is not served: {unserved_reason}"

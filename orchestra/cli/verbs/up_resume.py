@@ -35,12 +35,12 @@ async def _resume(state: SavedState, stop: asyncio.Event) -> int:
     # with the seconds since then.
     progress = ProgressPrinter(state["began"])
     cluster = ResumableCluster.resumed(state["cluster"], progress.say)
-    # This runs the cluster until `_maintain` ends, then stops it and prints the outcome. It passes
-    # `_maintain` the HAProxyProvider, which downloads HAProxy (the Ingress proxy) if the machine has none.
-    return await run_and_report(cluster, progress, partial(_maintain, state, cluster, stop))
+    # This runs the cluster until `_supervise` ends, then stops it and prints the outcome. It passes
+    # `_supervise` the HAProxyProvider, which downloads HAProxy (the Ingress proxy) if the machine has none.
+    return await run_and_report(cluster, progress, partial(_supervise, state, cluster, stop))
 
 
-async def _maintain(
+async def _supervise(
     state: SavedState, cluster: ResumableCluster, stop: asyncio.Event, haproxy: HAProxyProvider
 ) -> None:
     """Supervises the cluster until it is stopped or fails, and hibernates again when it is idle."""
@@ -49,13 +49,13 @@ async def _maintain(
         # The machine has no HAProxy, and the cluster has had no Ingress or Gateway route that needs it.
         work.append(_provide_haproxy(cluster, haproxy))
     await first_of(stop.wait(), cluster.failed.wait(), *work)
-    # `failed` is set when the masters (the control plane's processes) do not start.
+    # `failed` is set when too many masters (the control plane's processes) cannot be restarted.
     if cluster.failed.is_set():
         raise cluster.start_error()
 
 
 async def _provide_haproxy(cluster: ResumableCluster, haproxy: HAProxyProvider) -> None:
-    """Waits for the cluster's first route, and then downloads HAProxy. Never returns."""
+    """Waits for the cluster's first Ingress or Gateway route, and then downloads HAProxy. Never returns."""
     from orchestra.client import Client, Credentials
 
     # Empty credentials suffice: a master trusts local connections from the Unix user that it runs as.

@@ -91,13 +91,14 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     """
     with_address = [index for index, host in enumerate(hosts) if host.address]
     masters = [index for index in with_address if MASTER in hosts[index].purpose.roles]
-    # Pods on different nodes may talk through a VXLAN tunnel. Nodes with --network=host take no part in it.
+    # Pods on different nodes may talk through a VXLAN tunnel. A node whose agent has --network=host needs
+    # none, because all its pods use the node's own IP address.
     nodes = [index for index in with_address if hosts[index].purpose.has_pod_network]
     paths = []
     # Every host calls the API of every master.
     for target in masters:
         paths += [ProbePath(source, target, hosts[target].purpose.api_port) for source in with_address]
-    # Masters replicate to each other.
+    # Masters replicate the cluster's state to each other, on their `peer_port`.
     for target in masters:
         paths += [ProbePath(source, target, hosts[target].purpose.peer_port) for source in masters]
     # The VXLAN tunnel is tested in a ring, so that each node sends once and receives once.
@@ -121,8 +122,8 @@ def blocked_port_findings(
         if not is_fatal:
             problem += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
-        # If the inventory gives an address that the machine certainly does not have, the firewall is not the
-        # cause. The remedy then suggests `facts.address`, which was detected on the machine itself.
+        # If the inventory's address is not one of the machine's own, the firewall is not the cause. The
+        # remedy then suggests `facts.address`, which was detected on the machine itself.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
         yield index, Finding(problem, remedy, is_fatal)

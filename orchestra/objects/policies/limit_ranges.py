@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 LIMITED_KINDS = (POD, PERSISTENT_VOLUME_CLAIM)
 # This annotation of a pod lists the defaults that LimitRanges have filled in.
 _ANNOTATION = "kubernetes.io/limit-ranger"
-_AMOUNTS = ("min", "max", "default", "defaultRequest", "maxLimitRequestRatio")
+_QUANTITY_FIELDS = ("min", "max", "default", "defaultRequest", "maxLimitRequestRatio")
 
 
 def count_combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange]) -> int:
@@ -34,7 +34,7 @@ def count_combinations(obj: "ObjectWithSpec", ranges: Sequence[core.LimitRange])
     It is roughly the number of containers times the number of quantities (each min, max, ...) in the ranges.
     """
     items = (item for each in ranges for item in each.spec.limits)
-    amounts = sum(1 + sum(len(getattr(item, field)) for field in _AMOUNTS) for item in items)
+    amounts = sum(1 + sum(len(getattr(item, field)) for field in _QUANTITY_FIELDS) for item in items)
     is_pod = kind_of(obj) is POD
     return amounts * (1 + len(obj.spec.initContainers) + len(obj.spec.containers) if is_pod else 1)
 
@@ -95,6 +95,7 @@ def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts,
             yield "", parse_amounts(obj.spec.resources.requests), parse_amounts(obj.spec.resources.requests)
     elif type_ == "Pod":
         # The pod's totals are integers (millicores for CPU), which `from_integers` converts to quantities.
+        # `pod_limits` omits a resource that some container does not limit, unless spec.resources limits it.
         yield "", from_integers(pod_amounts(obj.spec, "requests")), from_integers(pod_limits(obj.spec))
     elif type_ == "Container":
         for each in (*obj.spec.initContainers, *obj.spec.containers):
@@ -110,11 +111,11 @@ def _problems(item: core.LimitRangeItem, requests: Amounts, limits: Amounts) -> 
         if name not in requests or requests[name] < minimum:
             actual = requests.get(name, "not set")
             yield f"minimum {name} usage per {item.type} is {minimum}, but request is {actual}"
-    upper = "request" if item.type == PERSISTENT_VOLUME_CLAIM.kind else "limit"
+    limit_word = "request" if item.type == PERSISTENT_VOLUME_CLAIM.kind else "limit"
     for name, maximum in parse_amounts(item.max).items():
         if name not in limits or limits[name] > maximum:
             actual = limits.get(name, "not set")
-            yield f"maximum {name} usage per {item.type} is {maximum}, but {upper} is {actual}"
+            yield f"maximum {name} usage per {item.type} is {maximum}, but {limit_word} is {actual}"
     for name, ratio in parse_amounts(item.maxLimitRequestRatio).items():
         rule = f"{name} max limit to request ratio per {item.type} is {ratio.nanos / NANO:g}"
         request = requests.get(name)

@@ -6,8 +6,8 @@ documents each attribute and hook of a strategy. The API server uses the instanc
 `errors.check(path, text, check)` calls a function such as `kind_name_problem`, and reports the message that
 it returns, if any. `check_required` also reports an empty text as missing. `check_not_empty` reports an empty
 or false value as missing, and returns whether the value is set. `with_paths` yields each item of a list with
-its path, `PATH[INDEX]`. The module `webhooks` has the defaults and checks that webhook configurations and
-admission policies share.
+its path, `PATH[INDEX]`. The module `webhooks` is not only for admission webhooks: it also has defaults and
+checks for admission policies.
 """
 
 import re
@@ -60,7 +60,7 @@ class PolicyStrategy(Strategy[Policy]):
     """The strategy for ValidatingAdmissionPolicies."""
 
     update_requires_resource_version = True
-    # The metadata fields that a REST write of the `status` subresource may also change: none.
+    # A write of the `status` subresource through the Kubernetes API cannot change labels or other metadata.
     metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
     # The field descriptions for `explain` and OpenAPI.

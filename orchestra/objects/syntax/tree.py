@@ -54,8 +54,9 @@ class TreeNode:
     value: Any
     # An unquoted scalar as it was written, such as `yes` or `0777`. It is "" for all other nodes.
     text: str = ""
-    # For a mapping, by key: the node of the key's value, and the line number of the key itself.
+    # For a mapping: the node of each key's value.
     members: "dict[str, TreeNode]" = field(default_factory=dict)
+    # For a mapping: the line number of each key.
     keys: dict[str, int] = field(default_factory=dict)
     # For a list: the node of each item.
     items: "list[TreeNode]" = field(default_factory=list)
@@ -162,7 +163,7 @@ class _OpenContainer:
     key: str | None = None
     key_line: int = 0
     # Whether `key` is YAML's merge key `<<`.
-    key_merges: bool = False
+    is_merge_key: bool = False
     # The mappings that were given under `<<`. Their keys are added when this mapping ends.
     merges: list[TreeNode] = field(default_factory=list)
 
@@ -191,11 +192,11 @@ class TreeBuilder:
     def path(self) -> TreePath:
         """The path of the next value."""
         steps: list[str | int] = []
-        for frame in self._open:
-            if not frame.is_mapping:
-                steps.append(len(frame.node.items))
-            elif frame.key is not None:
-                steps.append(frame.key)
+        for container in self._open:
+            if not container.is_mapping:
+                steps.append(len(container.node.items))
+            elif container.key is not None:
+                steps.append(container.key)
         return tuple(steps)
 
     def wants_key(self) -> bool:
@@ -221,22 +222,22 @@ class TreeBuilder:
 
     def end(self) -> None:
         """Ends the innermost open mapping or list."""
-        frame = self._open.pop()
-        for merged in frame.merges:
+        container = self._open.pop()
+        for merged in container.merges:
             for key, member in merged.members.items():
-                if key not in frame.node.members:
-                    self._set_member(frame.node, key, merged.keys[key], member)
-        if frame.anchor:
-            self._anchors[frame.anchor] = frame.node
-        self._add(frame.node)
+                if key not in container.node.members:
+                    self._set_member(container.node, key, merged.keys[key], member)
+        if container.anchor:
+            self._anchors[container.anchor] = container.node
+        self._add(container.node)
 
     def key(self, text: str, line: int, *, plain: bool = False) -> None:
         """Sets the key of the next value. `plain` means unquoted; only such a key can be the merge key."""
         self._budget.take(line)
-        frame = self._open[-1]
-        frame.key = text
-        frame.key_line = line
-        frame.key_merges = plain and text == MERGE_KEY
+        container = self._open[-1]
+        container.key = text
+        container.key_line = line
+        container.is_merge_key = plain and text == MERGE_KEY
 
     def scalar(self, value: Any, line: int, *, text: str = "", anchor: str = "") -> None:
         """Adds a string, a number, a boolean or null."""
@@ -270,21 +271,21 @@ class TreeBuilder:
         if not self._open:
             self.root = node
             return
-        frame = self._open[-1]
-        parent = frame.node
-        if not frame.is_mapping:
+        container = self._open[-1]
+        parent = container.node
+        if not container.is_mapping:
             parent.items.append(node)
             parent.value.append(node.value)
             self._add_size(parent, node)
             return
-        key = frame.key or ""
-        if frame.key_merges:
-            self._merge(frame, node)
+        key = container.key or ""
+        if container.is_merge_key:
+            self._merge(container, node)
         else:
             if key in parent.members:
-                self._report_duplicate(frame, key)
-            self._set_member(parent, key, frame.key_line, node)
-        frame.key = None
+                self._report_duplicate(container, key)
+            self._set_member(parent, key, container.key_line, node)
+        container.key = None
 
     def _set_member(self, parent: TreeNode, key: str, line: int, node: TreeNode) -> None:
         parent.members[key] = node
@@ -299,21 +300,21 @@ class TreeBuilder:
         parent.text_bytes += node.text_bytes
         parent.height = max(parent.height, node.height + 1)
 
-    def _merge(self, frame: _OpenContainer, node: TreeNode) -> None:
+    def _merge(self, container: _OpenContainer, node: TreeNode) -> None:
         sources = node.items if isinstance(node.value, list) else [node]
         if any(not isinstance(source.value, dict) for source in sources):
-            raise Unreadable(frame.key_line, f'"{MERGE_KEY}" merges mappings only')
-        frame.merges.extend(sources)
+            raise Unreadable(container.key_line, f'"{MERGE_KEY}" merges mappings only')
+        container.merges.extend(sources)
 
-    def _report_duplicate(self, frame: _OpenContainer, key: str) -> None:
+    def _report_duplicate(self, container: _OpenContainer, key: str) -> None:
         if len(self._problems) >= PROBLEMS_MAX:
-            raise Unreadable(frame.key_line, f"more than {PROBLEMS_MAX} mistakes: the rest was not read")
-        first = frame.node.keys[key]
+            raise Unreadable(container.key_line, f"more than {PROBLEMS_MAX} mistakes: the rest was not read")
+        first = container.node.keys[key]
         self._problems.append(
             TreeProblem(
-                frame.key_line,
+                container.key_line,
                 self.path,
-                f'duplicate key "{key[:64]}": it is on line {first} and again on line {frame.key_line}',
+                f'duplicate key "{key[:64]}": it is on line {first} and again on line {container.key_line}',
                 is_duplicate=True,
             )
         )

@@ -1,9 +1,9 @@
 """Tracks which NetworkPolicies each node needs, and produces the updates for the nodes, which enforce them.
 
 A node needs the policies that select one of its pods, and the *groups* to which those refer. A group is the
-set of IP addresses that the selectors of a `from` or `to` peer match (see `groups`). The leading control
-plane server passes every change of pods, nodes, namespaces and policies to `NodePolicyTracker`
-(`control.agents.feeds.policies`).
+set of IP addresses that the selectors of a `from` or `to` peer match (see `groups.py`). On the control plane
+server that is the elected leader, `control.agents.feeds.policies` passes every change of pods, nodes,
+namespaces and policies to `NodePolicyTracker`.
 
 A CompiledPolicy has a policy's protobuf message for the nodes, and the definitions of its groups by id. An
 update adds, replaces or removes a policy, a group or some of a group's members. Its protobuf message is
@@ -42,13 +42,13 @@ Name = tuple[str, str]
 
 @dataclass(slots=True, eq=False)
 class _SelectedPods:
-    """The pods that one podSelector selects in a namespace, and all policies that have this selector."""
+    """A "selection": the pods that one podSelector selects in a namespace, and the policies that have it."""
 
     namespace: str
     selector: Selector
     policies: dict[Name, "_Policy"] = field(default_factory=dict)
     # The number of selected pods on each node. An entry with 0 stays until `sweep` removes it.
-    pods: dict[str, int] = field(default_factory=dict)
+    pod_counts: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)
@@ -121,8 +121,8 @@ class NodePolicyTracker:
         if old is not None and new is not None and (old.node, old.labels) == (new.node, new.labels):
             return
         for selection, node in self._selecting(new):
-            is_new = node not in selection.pods
-            selection.pods[node] = selection.pods.get(node, 0) + 1
+            is_new = node not in selection.pod_counts
+            selection.pod_counts[node] = selection.pod_counts.get(node, 0) + 1
             self._unused.pop((selection, node), None)
             if is_new:
                 for policy in selection.policies.values():
@@ -130,8 +130,8 @@ class NodePolicyTracker:
                     self._send_policy(policy, [node])
                     yield
         for selection, node in self._selecting(old):
-            selection.pods[node] -= 1
-            if not selection.pods[node]:
+            selection.pod_counts[node] -= 1
+            if not selection.pod_counts[node]:
                 self._unused[selection, node] = False
 
     def set_policy(self, name: Name, compiled: CompiledPolicy | None) -> Steps:
@@ -146,15 +146,15 @@ class NodePolicyTracker:
                 yield from self._add_selection(*key)
             piece = wire.Piece(policy=compiled.policy).SerializeToString(deterministic=True)
             new = _Policy(compiled, PolicyUpdate(("policy", *name), piece), self._selections[key])
-            yield from self._acquire_groups(new, new.selection.pods)
+            yield from self._acquire_groups(new, new.selection.pod_counts)
             self._policies[name] = new.selection.policies[name] = new
-            self._send_policy(new, new.selection.pods)
+            self._send_policy(new, new.selection.pod_counts)
         else:
             self._policies.pop(name, None)
         if old is None:
             return
         self._remove_policy(old, sorted(old.nodes if new is None else old.nodes - new.nodes))
-        yield from self._release_groups(old, old.selection.pods)
+        yield from self._release_groups(old, old.selection.pod_counts)
         if new is None or new.selection is not old.selection:
             del old.selection.policies[name]
             if not old.selection.policies:
@@ -169,7 +169,7 @@ class NodePolicyTracker:
         for (selection, node), is_due in tuple(self._unused.items()):
             self._unused[selection, node] = True
             if is_due:
-                del self._unused[selection, node], selection.pods[node]
+                del self._unused[selection, node], selection.pod_counts[node]
                 for policy in selection.policies.values():
                     self._remove_policy(policy, [node])
                     yield from self._release_groups(policy, [node])
@@ -193,13 +193,13 @@ class NodePolicyTracker:
         # `candidates` returns a superset of the namespace's endpoints that match the selector.
         for endpoint in self._groups.candidates(namespace, selector):
             if endpoint.role is Role.POD and selector.matches(endpoint.labels):
-                selection.pods[endpoint.node] = selection.pods.get(endpoint.node, 0) + 1
+                selection.pod_counts[endpoint.node] = selection.pod_counts.get(endpoint.node, 0) + 1
             yield
 
     def _remove_selection(self, selection: _SelectedPods) -> None:
         del self._selections[selection.namespace, selection.selector]
         self._index.remove(selection, selection.namespace)
-        for node in selection.pods:
+        for node in selection.pod_counts:
             self._unused.pop((selection, node), None)
 
     def _acquire_groups(self, policy: _Policy, nodes: Collection[str]) -> Steps:
@@ -233,16 +233,16 @@ def pieces_for(
     nodes: Iterable[core.Node] = (),
 ) -> list[wire.Piece]:
     """Returns the initial snapshot that a node gets in a cluster with these objects."""
-    needs = NodePolicyTracker(lambda _nodes, _update: None)
+    tracker = NodePolicyTracker(send=lambda _nodes, _update: None)
     changes = chain(
-        (needs.set_namespace(each.metadata.name, dict(each.metadata.labels)) for each in namespaces),
-        (needs.set_node(each.metadata.name, each) for each in nodes),
-        (needs.set_pod((each.metadata.namespace, each.metadata.name), each) for each in pods),
+        (tracker.set_namespace(each.metadata.name, dict(each.metadata.labels)) for each in namespaces),
+        (tracker.set_node(each.metadata.name, each) for each in nodes),
+        (tracker.set_pod((each.metadata.namespace, each.metadata.name), each) for each in pods),
         (
-            needs.set_policy((each.metadata.namespace, each.metadata.name), compile_policy(each))
+            tracker.set_policy((each.metadata.namespace, each.metadata.name), compile_policy(each))
             for each in policies
         ),
     )
     # Exhaust all generators.
     deque(chain.from_iterable(changes), maxlen=0)
-    return [wire.Piece.FromString(update.piece) for update in needs.updates_for(node)]
+    return [wire.Piece.FromString(update.piece) for update in tracker.updates_for(node)]

@@ -3,8 +3,8 @@
 `jobs.py` calls it after it has fetched both documents. There is no I/O here. The config is parsed as
 leniently as by Go's encoding/json, so that every image that containerd accepts is accepted.
 
-`member` and `members` read a value or a list from a JSON object and check its type. An absent or null member
-gives the type's zero value.
+`member(object, key, type)` returns the value of a key in a JSON object, and checks its type. An absent key or
+null gives the type's zero value, such as "". `members` does the same for a list whose items have that type.
 """
 
 import re
@@ -81,7 +81,7 @@ class PullPlan(NamedTuple):
 def _layers_of(manifest: Manifest) -> list[Descriptor]:
     """Returns the manifest's layers. Like containerd, it skips entries whose media type is not a layer's.
 
-    Unlike `media_types.is_layer`, it does not require a supported archive format.
+    Layers in an unsupported archive format are included, so that `check_manifest` can reject them.
     """
     return [each for each in manifest.layers if each.media_type.startswith(media_types.LAYER_PREFIXES)]
 
@@ -136,7 +136,7 @@ def make_pull_plan(image_id: str, manifest: Manifest, config: bytes, platform: P
     # An image may repeat a layer, but overlayfs rejects the same directory twice. Keep only the last
     # occurrence, whose files cover those of the earlier ones: the layers A, B, A become B, A.
     layers = map(ImageLayer, blobs, diff_ids)
-    distinct = tuple(each for at, each in enumerate(layers) if each.diff_id not in diff_ids[at + 1 :])
+    distinct = tuple(each for index, each in enumerate(layers) if each.diff_id not in diff_ids[index + 1 :])
     section = _normalize_keys(member(document, "config", dict))
     image_config = ImageConfig(
         entrypoint=_string_list(section, "Entrypoint"),

@@ -1,8 +1,8 @@
 """Enforces NetworkPolicies on a node, in nftables. See docs/network-policies.md.
 
 `loader.py` imports the other modules when the node gets its first NetworkPolicy, and `enforcer.py` then keeps
-the kernel up to date. Read `table.py` first: it explains the nftables table. Its rules are fixed, and a
-change of pods or policies only changes the elements of its nftables sets.
+the kernel up to date. Read `table.py` first: it explains the nftables table. A change of pods or policies
+never changes that table's rules, only the elements of its sets.
 
 `catalog.py` holds the policies that the control plane has sent, and `selected_pods.py` finds the pods that
 they select. From those, `model.py` computes the elements of the sets, and `sets.py` writes them over netlink.

@@ -24,7 +24,10 @@ from orchestra_agent.pods.worker import PodWorker
 
 _DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 # The kubelet's wording for these waiting reasons. Other reasons are shown as they are.
-_WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
+_WAITING_MESSAGES = {
+    "ErrImagePull": "image can't be pulled",
+    "ImagePullBackOff": "trying and failing to pull image",
+}
 
 
 def _format_timestamp(wall_ns: int) -> str:
@@ -38,9 +41,9 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
     `tty` is whether the container has a terminal, whose CR LF line endings the reader converts to LF.
     """
     since = ""
-    at = None
+    resume_at = None
     if options.position:
-        _, at, since = parse_position(options.position)
+        _, resume_at, since = parse_position(options.position)
     elif options.HasField("since_seconds"):
         since = _format_timestamp(wall_ns - options.since_seconds * NS_PER_SECOND)
     elif options.HasField("since_time"):
@@ -52,7 +55,7 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
         timestamps=options.timestamps,
         limit_bytes=options.limit_bytes if options.HasField("limit_bytes") else -1,
         tty=tty,
-        at=at,
+        at=resume_at,
     )
 
 
@@ -96,10 +99,10 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
-    # A run's log is named N.log, where N is the run's number minus `log_offset` (0 or 1).
+    # The first run's log is 1.log, or 0.log (`log_offset` is 1) if the logs are kept in the kubelet's layout.
     file_numbers = runs_of(worker.directory.logs / name)
-    offset = worker.directory.log_offset
-    runs = [number + offset for number in file_numbers]
+    log_offset = worker.directory.log_offset
+    runs = [number + log_offset for number in file_numbers]
     # A run that is still starting has no log yet, so the previous run's log is the newest.
     wanted = state.run - 1 if request.options.previous or state.run not in runs else state.run
     if request.options.position:
@@ -113,9 +116,8 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
         )
     if wanted not in runs:
         why = waiting_reason(worker.state, state)
-        raise LogFailure(
-            f'container "{name}" in pod "{request.pod}" is waiting to start: {_WAITING.get(why, why)}'
-        )
+        message = _WAITING_MESSAGES.get(why, why)
+        raise LogFailure(f'container "{name}" in pod "{request.pod}" is waiting to start: {message}')
 
     def ended() -> bool:
         # A container is active while it is starting, running or stopping.

@@ -30,8 +30,7 @@ def disk_use(path: str | os.PathLike[str]) -> DiskUse:
         return DiskUse()
     size = 0
     files = 0
-    # The inodes of the files with several hard links that are counted already.
-    linked: set[int] = set()
+    counted_hard_links: set[int] = set()
     folders = [os.fspath(path)]
     while folders:
         try:
@@ -45,9 +44,9 @@ def disk_use(path: str | os.PathLike[str]) -> DiskUse:
                         continue
                     is_folder = entry.is_dir(follow_symlinks=False)
                     if status.st_nlink > 1 and not is_folder:
-                        if status.st_ino in linked:
+                        if status.st_ino in counted_hard_links:
                             continue
-                        linked.add(status.st_ino)
+                        counted_hard_links.add(status.st_ino)
                     size += status.st_blocks * _BLOCK_BYTES
                     files += 1
                     if is_folder:

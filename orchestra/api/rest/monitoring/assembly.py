@@ -1,6 +1,6 @@
 """Adds the REST routes for monitoring: the API metrics.k8s.io, and `nodes/proxy`.
 
-`orchestra.api.rest.assembly` calls it when it assembles the API server's routes.
+`orchestra.api.rest.assembly` calls `add_monitoring` when it builds the API server's routes.
 
 A `RestRoute` takes the API version, the resource, the kind, and `message`: a function that returns the kind's
 protobuf class, or None if requests and responses are not API objects. `is_stream` marks long-running

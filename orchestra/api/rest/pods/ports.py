@@ -65,7 +65,7 @@ class PortForwardHandler:
             protocol = choose_protocol(request, (_TUNNELLED_PROTOCOL, *PROTOCOLS_V4))
             if protocol != _TUNNELLED_PROTOCOL:
                 return await self._over_channels(call, protocol)
-            # `is_bulk` allows larger messages, and on closing gives a slow client longer to read the rest.
+            # `is_bulk` allows larger messages, and makes `close` wait longer for a client that reads slowly.
             transport = websocket_transport(await request.websocket(protocol, is_bulk=True))
         else:
             transport = await upgrade_to_spdy(request, choose_spdy_protocol(request, (_PROTOCOL,)))
@@ -84,15 +84,15 @@ class PortForwardHandler:
         for number, channel in enumerate(connection.channels):
             await channel.write(ports[number // 2].to_bytes(2, "little"))
 
-        async def work() -> None:
+        async def relay_all_ports() -> None:
             async with asyncio.TaskGroup() as tasks:
                 for port, data, error in zip(
                     ports, connection.channels[::2], connection.channels[1::2], strict=True
                 ):
                     tasks.create_task(self.connect(call, port, data, error, can_half_close=False))
 
-        # `serve` reads from the WebSocket while the work runs, and then closes the WebSocket.
-        await serve(connection, work(), grace_seconds=_FLUSH_SECONDS)
+        # `serve` reads from the WebSocket until the relaying has ended, and then closes the WebSocket.
+        await serve(connection, relay_all_ports(), grace_seconds=_FLUSH_SECONDS)
 
     async def connect(
         self,
@@ -153,6 +153,7 @@ class _SpdyForward:
     async def run(self) -> None:
         async with self._tasks:
             try:
+                # This reads frames until the client disconnects, and calls `_accept` for each new stream.
                 await self._connection.listen()
             except ConnectionError:
                 # This aborts the HTTP request that was upgraded to SPDY.
@@ -207,6 +208,7 @@ class _SpdyForward:
         for channel in channels:
             with contextlib.suppress(ConnectionError):
                 await channel.close()
+            # Any data that still arrives for the channel is dropped from now on.
             self._connection.forget(channel)
 
 

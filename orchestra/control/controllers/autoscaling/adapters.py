@@ -36,8 +36,8 @@ from orchestra.store.objects.extension_client import (
 
 # The versions of each metrics API, the preferred one first. They have the same paths and value formats.
 _VERSIONS: Final = {"custom": ("v1beta2", "v1beta1"), "external": ("v1beta1",)}
-_CALL_SECONDS: Final = 10.0
-_ANSWER_BYTES_MAX: Final = 8 << 20
+_REQUEST_TIMEOUT_SECONDS: Final = 10.0
+_RESPONSE_BYTES_MAX: Final = 8 << 20
 # Polling tasks start this far apart, so that an adapter does not get the requests of all autoscalers at once
 # when the controller starts.
 _SPACING_SECONDS: Final = 0.005
@@ -173,10 +173,11 @@ class AdapterPoller:
             "GET",
             f"{root}/{self._url_suffix(metric, metric_query)}",
             (*AS_AGGREGATOR, ("accept", "application/json")),
-            seconds=_CALL_SECONDS,
-            limit=_ANSWER_BYTES_MAX,
+            seconds=_REQUEST_TIMEOUT_SECONDS,
+            limit=_RESPONSE_BYTES_MAX,
         )
         if response.status != 200:
+            # Encoding replaces unpaired surrogates, which the adapter's JSON may contain, with "?".
             raise Unavailable(failure_message(response).encode(errors="replace").decode())
         # This calls `_parse_items` with the response's body, in a thread if the body is large.
         items = await parse_response(response, _parse_items)

@@ -57,8 +57,8 @@ class ScaleTargets:
         namespace = autoscaler.metadata.namespace
         reference = autoscaler.spec.scaleTargetRef
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
-            # The kind may be defined by a very new CustomResourceDefinition. Wait until `defined`, this
-            # server's cache of those, is current.
+            # No version of the kind is known. Its CustomResourceDefinition may be very new, so wait until
+            # this server's cache of CRDs (`defined`) is up to date.
             await self._objects.defined.catch_up()
         resource = self.resource(reference)
         # A user who may create autoscalers in one namespace must not be able to scale cluster-scoped objects.
@@ -69,7 +69,7 @@ class ScaleTargets:
             # variable) start an extra worker task meanwhile, so that other autoscalers are not delayed.
             with AUTHOR.get().waiting():
                 return await self._apis.client.scale(resource, namespace, reference.name)
-        return await self._objects.scale(resource.stored, namespace, reference.name, _version(resource))
+        return await self._objects.scale(resource.stored, namespace, reference.name, _crd_version(resource))
 
     async def rescale(
         self, autoscaler: v2.HorizontalPodAutoscaler, scale: autoscaling.Scale, replicas: int
@@ -89,10 +89,10 @@ class ScaleTargets:
         # conflict.
         wanted.metadata.ClearField("resourceVersion")
         # `view` is the API version in which the write is made.
-        options = WriteOptions(manager=_MANAGER, view=_version(resource))
+        options = WriteOptions(manager=_MANAGER, view=_crd_version(resource))
         await self._objects.update_scale(resource.stored, wanted, scale.spec.replicas, write_options=options)
 
 
-def _version(resource: Resource) -> Resource | None:
+def _crd_version(resource: Resource) -> Resource | None:
     """Returns the version of a custom kind through which to scale it, or None for a built-in kind."""
     return None if resource.stored.is_built_in else resource

@@ -107,7 +107,7 @@ class ControllerContext:
 
     @property
     def rng(self) -> random.Random:
-        """The random number generator for jitter and random choices. Simulations give it a fixed seed."""
+        """The random number generator for jitter and random choices. Tests can give it a fixed seed."""
         return self.objects.rng
 
     def __post_init__(self) -> None:
@@ -124,7 +124,8 @@ class ControllerContext:
 
         A master is a control plane server. Unlike a kubelet, a node agent kills these pods before this time
         is over, so that they never run at the same time as their replacements. The time is called the node's
-        "lease", but it is not a Lease object. A large cluster adds `lease_extension_ns` to the setting.
+        "lease", but it is not a Lease object. In a large cluster, the control plane lengthens it by at most
+        `lease_extension_ns`.
         """
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 

@@ -30,7 +30,7 @@ from orchestra.store.informer import latest
 SERVICE_KEY: Final = ("kube-system", "orchestra-ingress")
 # The Secret with the default certificate. A user may replace its content.
 SECRET_KEY: Final = ("kube-system", "orchestra-ingress-tls")
-# The owner of the two fronts in the route table, as KIND/NAMESPACE/NAME.
+# The owner of the two fronts in the route table, as KIND/NAMESPACE/NAME. An IngressClass has no namespace.
 _SOURCE: Final = "IngressClass//orchestra"
 _FRONTS: Final = (
     routes.Front(name=HTTP_FRONT, port=80),
@@ -51,7 +51,7 @@ def _self_signed_secret() -> core.Secret:
 
 
 class FrontsReconciler:
-    """Maintains the fronts, the Secret and the Service. Its only keys are SECRET_KEY and SERVICE_KEY."""
+    """Maintains the fronts, the Secret and the Service. It queues only SECRET_KEY and SERVICE_KEY."""
 
     def __init__(self, edge: Edge) -> None:
         # The random number generator adds jitter to the delays of retries.
@@ -71,7 +71,7 @@ class FrontsReconciler:
         edge = self._edge
         return [
             edge.secrets.informer.subscribe(self._secret_changed),
-            # This fires when the nodes that listen on a front may have changed. They are the endpoints.
+            # This fires when the nodes that listen on a front (the Service's endpoints) may have changed.
             edge.front_status_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
             # Orchestra stores the pool of load-balancer IPs in an annotation of the default ServiceCIDR.
             edge.context.informers.of(SERVICE_CIDR).subscribe(lambda old, new: self.queue.add(SERVICE_KEY)),
@@ -113,6 +113,7 @@ class FrontsReconciler:
         # `latest` returns `new`, or `old` after a deletion.
         if self._is_needed and key_of(latest(old, new)) == SECRET_KEY:
             if new is None:
+                # The Secret was deleted. It will be created again, with a new private key and certificate.
                 self._fallback_secret = _self_signed_secret()
                 self._fallback_certificate = check_tls_secret(self._fallback_secret)
             self.update_table()

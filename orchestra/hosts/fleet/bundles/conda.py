@@ -26,7 +26,7 @@ async def _download(channel: str, subdir: str, glibc: str, python: str, folder: 
     import rattler
     from rattler.package_streaming import download_to_path
 
-    # conda's "virtual packages" describe the target system to the solver.
+    # conda's "virtual packages" describe the host to the solver. Its kernel version is assumed, not detected.
     virtual_packages = [
         rattler.GenericVirtualPackage(
             rattler.PackageName(name), rattler.Version(version), rattler.BuildString("0")

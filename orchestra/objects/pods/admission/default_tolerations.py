@@ -15,6 +15,7 @@ from orchestra.pb import core
 NOT_READY_TAINT: Final = "node.kubernetes.io/not-ready"
 UNREACHABLE_TAINT: Final = "node.kubernetes.io/unreachable"
 # This annotation marks a pod whose author wrote a toleration that equals the default for unreachable nodes.
+# Only its presence matters here, not its value.
 EXPLICIT_TOLERATION: Final = "orchestra.dev/own-toleration"
 
 _DEFAULTS: Final = tuple(
@@ -63,9 +64,8 @@ def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
 def effective_tolerations(pod: core.Pod) -> Sequence[core.Toleration]:
     """Returns the tolerations that decide how long the pod stays on an unreachable node."""
     spec = pod.spec
-    # Admission now sets every pod's ServiceAccount and priority. A pod that lacks either dates from the
-    # earlier release Orchestra 0.4.0, which added no default tolerations, so its author wrote all that it
-    # has.
+    # Admission sets every pod's ServiceAccount and priority. A pod that lacks either was stored by the older
+    # Orchestra 0.4.0. That release added no default tolerations, so the pod's author wrote all of them.
     if EXPLICIT_TOLERATION in pod.metadata.annotations or not (
         spec.serviceAccountName and spec.HasField("priority")
     ):

@@ -49,4 +49,5 @@ def can_fork_into(group: str) -> bool:
     except OSError:
         return False
     finally:
+        # A cgroup cannot be removed until its last process has left it, so this retries for a short time.
         cgroupfs.remove(trial, seconds=cgroupfs.REMOVE_TIMEOUT_S)

@@ -36,6 +36,7 @@ _USAGE_SUBRESOURCES: Final = ("", "resize")
 COMBINATIONS_MAX: Final = 20_000
 # With more combinations than this, the work is done in a thread, so that it does not block the event loop.
 _FEW_COMBINATIONS: Final = 500
+# An error message lists at most this many violations of LimitRanges.
 _VIOLATIONS_SHOWN: Final = 100
 
 
@@ -43,7 +44,7 @@ class LimitRanger(LookupPlugin[ObjectWithSpec]):
     """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims.
 
     The base class provides `_lookups`, a cache through which a plugin reads other objects.
-    `run_pure_for_kind(kind, is_long, function)` calls the function, in a thread if `is_long` is true.
+    `run_pure_for_kind` calls a function, in a thread if its second argument is true.
     """
 
     kinds = limit_ranges.LIMITED_KINDS
@@ -55,7 +56,8 @@ class LimitRanger(LookupPlugin[ObjectWithSpec]):
             ranges = await self._lookups.get_all(request, LIMIT_RANGE, request.namespace)
             if ranges:
                 apply_defaults = partial(limit_ranges.with_defaults, request.obj, ranges)
-                request.obj = await run_pure_for_kind(request.kind, _is_long(request, ranges), apply_defaults)
+                needs_thread = _needs_thread(request, ranges)
+                request.obj = await run_pure_for_kind(request.kind, needs_thread, apply_defaults)
 
     async def admit(self, request: Request[ObjectWithSpec]) -> None:
         new = request.obj
@@ -64,11 +66,11 @@ class LimitRanger(LookupPlugin[ObjectWithSpec]):
             return
         if ranges := await self._lookups.get_all(request, LIMIT_RANGE, request.namespace):
             find = partial(_new_violations, new, old, ranges)
-            _forbid(request, await run_pure_for_kind(request.kind, _is_long(request, ranges), find))
+            _forbid(request, await run_pure_for_kind(request.kind, _needs_thread(request, ranges), find))
 
 
-def _is_long(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]) -> bool:
-    """Returns whether applying the ranges needs a thread. Raises: Forbidden above COMBINATIONS_MAX."""
+def _needs_thread(request: Request[ObjectWithSpec], ranges: Sequence[core.LimitRange]) -> bool:
+    """Whether applying the ranges needs a thread. Raises: Forbidden for a create above COMBINATIONS_MAX."""
     count = limit_ranges.count_combinations(request.obj, ranges)
     if count > COMBINATIONS_MAX and request.old is None:
         _forbid(
@@ -104,7 +106,8 @@ class Quotas:
         if request.operation is CREATE:
             return kind.namespaced and kind is not EVENT
         # USAGE_FUNCTIONS has the kinds whose usage depends on their spec; other objects are only counted.
-        # `removes` means that the write deletes the object. `existing` is the object before the update.
+        # `removes` means that the update deletes a terminating object, by dropping its last finalizer.
+        # `existing` is the object before the update.
         return (
             request.subresource in _USAGE_SUBRESOURCES
             and kind in quotas.USAGE_FUNCTIONS
@@ -134,7 +137,7 @@ class Quotas:
         namespace = request.namespace
         # A dry run has no transaction that would check the assumption that there is no quota.
         if namespace not in self._locks and not request.dry_run:
-            return _without_quota(namespace)
+            return _no_quota_precondition(namespace)
         # `no_new_quotas` is a precondition for the transaction. It fails if a quota of the namespace is
         # created or changed after this read.
         found, no_new_quotas = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
@@ -161,8 +164,7 @@ class Quotas:
             # not since the last deletion.
             existing, _ = await self._lister.current(Filter(kind, request.namespace))
             if old is None:
-                # Do not count an object of the same name, so that this create fails with AlreadyExists
-                # instead.
+                # Skip an object of the same name, so that the create fails with AlreadyExists, not Forbidden.
                 existing = [each for each in existing if each.metadata.name != new.metadata.name]
             used |= quotas.total(quota, kind, existing, now_ns)
             _forbid(request, quotas.why_exceeded(quota, used, growth))
@@ -172,7 +174,7 @@ class Quotas:
 
 
 @lru_cache(256)
-def _without_quota(namespace: str) -> ReservationSet:
+def _no_quota_precondition(namespace: str) -> ReservationSet:
     """Returns the precondition that a namespace has no quota.
 
     It says that no quota there was written after revision 0, and every stored object has a higher revision.
