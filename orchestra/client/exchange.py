@@ -90,8 +90,8 @@ class Exchange(Stream):
                     raise failure.api_error from None
                 # The next attempt goes to the next API server.
                 self._connection.fail_over(endpoint)
-                # A server that answers with such an error may only be waiting for the servers to elect a new
-                # leader. So `answered` can extend the deadline to the duration of an election.
+                # A server that has answered "no effect" may only be waiting for the servers to elect a new
+                # leader. So with `answered=True`, the retries may go on for as long as an election takes.
                 if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:
@@ -117,6 +117,7 @@ class Exchange(Stream):
                 raise StopAsyncIteration from None
             raise failure.api_error from None
         if not isinstance(message, streams.StreamOutput):
+            # `_read` has returned the end-of-stream marker.
             raise StopAsyncIteration
         if message.HasField("exit_code"):
             # The last message; an error of the call itself does not matter after it.

@@ -89,9 +89,10 @@ class EtcdBackend:
 
     def image_replica_count(self) -> int:
         """Returns how many running masters store images. This master counts even before it is announced."""
+        own_name = self.gate.keys.name
         # `masters` maps API addresses to the masters' names. The name is "" for a master of an older version,
         # which has no image registry.
-        return len({self.gate.keys.name, *filter(None, self._presence.masters.values())})
+        return len({own_name, *filter(None, self._presence.masters.values())})
 
     async def live_addresses(self) -> list[str]:
         """Returns the same addresses as `addresses()`, but reads them from etcd instead of the cache."""
@@ -104,7 +105,7 @@ class EtcdBackend:
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
-        # `keep` renews the lease of this master's key, and `follow` watches the keys of all masters.
+        # `keep` renews the lease of this master's etcd key, and `follow` watches those of all masters.
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
@@ -124,7 +125,7 @@ class EtcdBackend:
         await asyncio.get_running_loop().create_future()
 
     def set_cold(self, cold: bool) -> None:
-        """Does nothing: the election on etcd ignores `cold`, which means that informers are still syncing."""
+        """Does nothing: the election on etcd does not prefer masters with warm (synced) informer caches."""
 
     async def transfer_leadership(self) -> None:
         """Withdraws this master's address, which removes it from the Service `kubernetes`.
@@ -147,8 +148,8 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
                 await EtcdStore.open(settings.etcd, access=settings.etcd_access)
             )
         except StoreUnavailable as error:
-            # While connecting, NotProposed means refused credentials or a TLS problem, which its message
-            # names.
+            # Here, NotProposed means that etcd has refused the credentials or that TLS has failed. The
+            # error's message says which.
             is_cause_known = isinstance(error, NotProposed)
             hint = "" if is_cause_known else UNREACHABLE_HINT
             scheme = "https" if settings.etcd_access.tls else "etcd"

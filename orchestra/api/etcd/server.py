@@ -58,9 +58,9 @@ class EtcdServer:
     ) -> None:
         """Sets up the services.
 
-        `backend` is the local member of the Raft group. `progress_seconds` is the interval of watches'
-        progress notifications. `access` has the `Gate`, which authenticates and authorizes callers, and the
-        ObjectStore behind the Kubernetes API. If it is None, every caller is let in.
+        `backend` is this master's replica of the store. `progress_seconds` is the interval of watches'
+        progress notifications. `access` is a pair: the `Gate`, which authenticates and authorizes callers,
+        and the store of Kubernetes objects. If `access` is None, every caller is let in.
         """
         gate = access[0] if access else None
         rng = rng or random.Random()

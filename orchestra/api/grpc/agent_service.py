@@ -56,6 +56,7 @@ HELD_LEADER_WAIT_SECONDS: Final = 8.0
 RETRY_MS: Final = 100
 # Each refused agent reconnects, and thousands of TLS handshakes would keep a master from starting. So once
 # more than LARGE_NODES agents wait for a leader, the retry delay grows by this much for each extra one.
+# LARGE_NODES is the number of nodes above which a cluster counts as large.
 _RETRY_MS_PER_AGENT: Final = 20
 _RETRY_MS_MAX: Final = 10_000
 _SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
@@ -83,7 +84,8 @@ class AgentsService:
         self._name = name
         self._leader = leader
         # Watches for a change of the leader, as long as any call is inside `with self._watch`. After a
-        # change, or `notify()`, it runs the callback and wakes the calls that are `waiting` in `changed()`.
+        # change, or `notify()`, it runs the callback and wakes the calls that await its `changed()`.
+        # Its `waiting` has one entry for each of those calls.
         self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
@@ -170,7 +172,7 @@ class AgentsService:
                 await self._session_relay.relay_session(leader, requests, context, is_held=True)
 
     async def _leader_to_relay_to(self, lost_address: str, context: Context) -> Leader | None:
-        """Returns the leader if the agent has lost it and asks for a relay, and this master can reach it."""
+        """Returns the leader if the agent asks for a relay to it, and this master can reach it; else None."""
         leader = self._other_leader()
         if leader is None or leader.address != lost_address or not _metadata_value(context, WANTS_RELAY):
             return None
@@ -197,7 +199,7 @@ class AgentsService:
     async def FindImage(
         self, request: agent.FindImageRequest, context: Context
     ) -> agent.FindImageResponse | bytes:
-        """Returns the URLs at which other nodes serve an image's layers."""
+        """Returns the URLs at which other nodes serve the layers of an image (`id`: REPOSITORY@DIGEST)."""
         if self._hub is None:
             return await self._forward("FindImage", request, context)
         return agent.FindImageResponse(urls=self._hub.image_peers.find(request.id))

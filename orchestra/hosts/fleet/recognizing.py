@@ -59,7 +59,7 @@ def with_installed_settings(host: InventoryHost, installed: Installation) -> Inv
 def _user_settings(role: str, settings: Settings) -> Settings:
     """Returns the settings that came from a user.
 
-    It leaves out the flags that a user may not set (MANAGED_FLAGS), and the default data directory.
+    It leaves out the flags that `orchestra fleet` controls (MANAGED_FLAGS), and the default data directory.
     """
     return {
         flag: value

@@ -54,7 +54,7 @@ _WHOAMI_SCRIPT: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_
 file=$(mktemp); trap 'rm "$file"' EXIT; "$1" cluster authority >"$file" </dev/null
 ORCHESTRA_TOKEN=$(cat) ORCHESTRA_CA_FILE=$file "$1" auth whoami -o json"""
 _POLL_SECONDS: Final = 0.5
-# The extra time that a command gets, so that it can report its own timeout.
+# A command on the host gets this much more time than its own --timeout, so that it can report that timeout.
 _EXTRA_SECONDS: Final = 60.0
 
 
@@ -78,7 +78,7 @@ async def poll_until_ok(why_not: Callable[[], Awaitable[str]], seconds: float) -
 
 @dataclass(eq=False)
 class RemoteHost:
-    """A host that a command works on over SSH, with what is known about it.
+    """A host that an `orchestra fleet` command works on over SSH, with what is known about it.
 
     All methods raise OrchestraError.
     """
@@ -93,7 +93,7 @@ class RemoteHost:
     # on it. Both are empty until `inspect` has run.
     facts: MachineFacts = field(default_factory=MachineFacts)
     installed: Installation = field(default_factory=Installation)
-    # Why the command has given up on this host, or "" if it has not.
+    # Why the `orchestra fleet` command has given up on this host, or "" if it has not.
     failure: str = ""
 
     @property
@@ -115,13 +115,14 @@ class RemoteHost:
         1. The address in the host's inventory entry.
         2. The address that the host's master is configured to advertise (`installed.address`). It is skipped
            if it is certainly not the machine's any more, for example after DHCP has assigned another.
+        3. The address that `inspect` has detected on the machine (`facts.address`).
         """
         advertised = "" if self.facts.lacks_address(self.installed.address) else self.installed.address
         return self.host.address or advertised or self.facts.address
 
     @property
     def has_moved(self) -> bool:
-        """Whether the host's master is a cluster member, and the machine's address has changed since."""
+        """Whether the host's master has joined the cluster, and advertises an address that the host lost."""
         former = self.installed.address
         return (
             self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address

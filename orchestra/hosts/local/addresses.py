@@ -117,7 +117,8 @@ def free_ports(count: int) -> list[int]:
 def reserve_for_masters(data_dir: Path, masters: int) -> AddressBlock:
     """Reserves an address block for the cluster with this data directory and this number of masters.
 
-    Several masters save each other's Raft addresses on disk, so they get the same block as in their last run.
+    In a multi-master cluster, the masters save each other's Raft addresses on disk. So such a cluster gets
+    the same block as in its last run.
 
     Raises: OrchestraError if the directory has another number of masters.
     """

@@ -75,7 +75,7 @@ def local_ingresses(
 
 
 def _may_speak_http(port: core.ServicePort) -> bool:
-    """Guesses from its names and its number whether a Service's port serves HTTP."""
+    """Guesses whether a Service's port serves HTTP, from its appProtocol, name, targetPort and number."""
     names = [each for each in (port.appProtocol, port.name, port.targetPort.strVal) if each]
     has_web_name = any(each.partition("-")[0] in ("http", "web", "ui") for each in names)
     # `guessed_scheme` says "http" for almost any port with a nodePort, even one named "postgres". So for a

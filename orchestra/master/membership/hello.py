@@ -17,6 +17,7 @@ class HelloResponder:
     def __init__(self, *, is_new: bool) -> None:
         """Starts without a member. `is_new` says that this master has never run on its data directory."""
         self._is_new = is_new
+        # This master's running member of the Raft group, or None until the store is open.
         self.member: Member | None = None
 
     def hello(self) -> pb.HelloResponse:
@@ -40,8 +41,8 @@ def _answer(member: Member) -> pb.HelloResponse:
     that a caller shuts down permanently if the leader's response does not list it. The leader's latest list
     may already omit a member whose removal is never committed.
     """
+    # The state of the Raft algorithm. `raft.node` is this member's id, and `raft.commit` is its commit index.
     raft = member.core
-    # `raft.node` is this member's id, and `raft.commit` is its commit index.
     is_leader = raft.leader == raft.node
     # The problem of this member's disk, or None. It has a code such as DiskFull (`reason`), and a sentence
     # for users (`problem`).

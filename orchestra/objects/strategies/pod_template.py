@@ -25,7 +25,7 @@ DOCS = {
 class PodTemplateStrategy(Strategy[core.PodTemplate]):
     """The strategy for PodTemplates."""
 
-    # By default, only kinds with a field `spec` have a metadata.generation.
+    # A PodTemplate has a metadata.generation, which by default only kinds with a field `spec` have.
     has_generation = True
     columns = ("NAME", "CONTAINERS", "IMAGES", "POD LABELS")
     docs = DOCS

@@ -29,10 +29,11 @@ def claim_key(claim: storage.PersistentVolumeClaim) -> str:
 def claim_keys(pod: core.Pod) -> list[str]:
     """Returns the keys of the claims that a pod uses.
 
-    The list is empty for a mirror pod (the API object of a static pod), for which `mirrored_hash` is not "".
-    A node creates its mirror pods itself, and could otherwise gain access to any claim by naming it in one.
+    The list is empty for a mirror pod (the API object of a static pod). A node creates its mirror pods
+    itself, and could otherwise gain access to any claim by naming it in one.
     """
-    return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored_hash(pod)]
+    is_mirror_pod = bool(mirrored_hash(pod))
+    return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not is_mirror_pod]
 
 
 def reservation_key(volume: storage.PersistentVolume) -> str:

@@ -64,7 +64,7 @@ class _ImmediateLog:
     async def propose(self, command: bytes, decoded: Command | None = None) -> CommandResult:
         """Applies the command. Raises: CommandRefused, and StoreUnavailable once closed."""
         await self.read_barrier()
-        # Ignores the caller's decoded command, so that tests exercise the encoding too.
+        # The caller may pass `decoded` to save the decoding. Ignore it, so that tests cover the encoding too.
         decoded = decode(command)
         result = self._machine.apply(self._machine.applied_index + 1, decoded)
         if isinstance(decoded, LeaseGrant):

@@ -27,6 +27,7 @@ from orchestra.store.persistence.snapshots import disk_failure
 CHUNK_BYTES: Final = 1 << 20
 _COMMENT: Final = b"orchestra annex 1 after byte %020d, list %08x"
 _COMMENT_PATTERN: Final = re.compile(rb"orchestra annex 1 after byte (\d{20}), list [0-9a-f]{8}")
+# An item's `problem` is truncated to this length when it is written as the item's comment.
 _PROBLEM_BYTES_MAX: Final = 1000
 
 
@@ -69,7 +70,7 @@ class AnnexWriter:
     def write(self, name: str, data: bytes, problem: str = "") -> None:
         """Appends data to an item. A name that differs from the previous call's starts the next item.
 
-        problem: why the item's source cannot be read.
+        problem: why the image or volume could not be read, or "". It becomes the item's comment.
         """
         with self._translate_errors():
             if self._item is None or self._item[0].filename != name:

@@ -93,7 +93,7 @@ class Wal:
         self._file: WritableFile | None = None
         # Set after a failure that leaves the file's contents unknown. All later appends raise it.
         self._failure: str | None = None
-        # The segment that `end_segment` has closed to further records.
+        # The segment for which `end_segment` was last called. No more records are appended to it.
         self._ended: _Segment | None = None
         # The index of the newest record.
         self.last_index = 0
@@ -156,6 +156,7 @@ class Wal:
         header = decode_header(self._disk.read(path, 0, HEADER_BYTES))
         if header is None:
             raise Damaged(path, 0, "the checksum of the file's header does not match", REMEDY)
+        # Checks that the file is a log segment (MAGIC), and that it belongs to this cluster and member.
         self._identity.check(path, header, MAGIC)
         if header.first_index != int(name.removesuffix(".wal"), 16):
             raise Damaged(path, 0, "the file has been renamed", "Rename it back.")

@@ -19,9 +19,10 @@ its address, its number of ports, and its ceded and substitute ports. The agent'
 again at the next connection. Its pods are then said to *sleep*.
 
 While the proxy listens on a port at any loopback address, no pod on the host's network can bind that port at
-0.0.0.0. So the proxy leaves a port free for a pod in two cases: the pod's agent has requested the port before
-starting the pod, or the pod is a local endpoint of the Service with the same port number as the Service. The
-plan's `waits_for_pod` is true from then until the pod binds the port, or the request expires.
+0.0.0.0. So the proxy leaves a port free for a pod in two cases. Either an agent on this machine (there may be
+several) has requested the port before starting the pod, or the pod is a local endpoint of the Service with
+the same port number as the Service. The plan's `waits_for_pod` is true from then until the pod binds the
+port, or the request expires.
 
 The proxy's `catalog` is the node's copy of all Services and EndpointSlices. `set_router` gives the proxy the
 function that computes a Service's routes, `reroute` marks one Service as changed, and `sync` applies changes.
@@ -65,7 +66,7 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 _KEEP_FREE_SECONDS: Final = 60.0
 _POLL_INTERVAL_S: Final = 0.25
 _HEADLESS_NAMES_MAX: Final = 1024
-# The messages of Events. Each continues the sentence "node NAME has no pod network: it ...".
+# The messages of Events. Each continues a sentence such as "node NAME has no pod network: it ...".
 _NO_ROOM: Final = f"serves at most {PORTS_MAX} ports at loopback addresses, and has no room for this Service"
 # "Addresses of their own" means pod IPs, on other nodes that do have a pod network.
 _ENDPOINTS_UNREACHABLE: Final = (
@@ -82,12 +83,12 @@ _POD_NOT_LISTENING: Final = (
 
 
 class LoopbackServices:
-    """Supplies the proxy's routes on a node without a pod network, until `close`.
+    """Supplies the proxy's routes on a node whose pod network is missing or hidden, until `close`.
 
     `record` records an Event about a Service. `save` takes a function that encodes the state to persist, and
     `stored` is that state from before the agent's restart. Without stored state, a hash of `seed` chooses the
     block, so the agents of a machine pass different seeds. `idle` means that no container is running on the
-    node. None then relies on the stored substitute ports, so they are discarded. Raises: OSError.
+    node. No pod can then be using the stored substitute ports, so they are discarded. Raises: OSError.
     """
 
     def __init__(
@@ -126,7 +127,7 @@ class LoopbackServices:
         self._plans: dict[ServiceKey, LoopbackPlan] = {}
         # The /etc/hosts entries of each headless Service that has any.
         self._headless: dict[ServiceKey, list[HostsEntry]] = {}
-        # An ordered set of the Services that need an address but would exceed PORTS_MAX. None is in `_plans`.
+        # An ordered set of the Services that need an address, but have no plan since PORTS_MAX is reached.
         self._without_room: dict[ServiceKey, None] = {}
         # The places at which pods are about to listen, each with the event loop time until which it is kept
         # free.
@@ -260,7 +261,7 @@ class LoopbackServices:
     def _update_plan(self, key: ServiceKey, service: core.Service | None) -> None:
         before = self._plans.pop(key, None)
         plan = None
-        # How many more ports may be served before PORTS_MAX is reached.
+        # `free_ports` is how many more ports may be served before PORTS_MAX is reached.
         free_ports_before = self._addresses.free_ports
         self._without_room.pop(key, None)
         if service is None or not _needs_address(service, self._catalog.slices(key)):

@@ -142,8 +142,9 @@ class IngressManager:
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            # The master sends a full list of routes after each connect, and that list is still incomplete. A
-            # newly elected leader may complete it long after it has sent all Services (`is_synced`).
+            # The master sends a full list of routes after each connect, and that list is still incomplete.
+            # `is_synced` means that all Services have arrived. A newly elected leader may complete the routes
+            # much later than that.
             if self.pieces.is_synced and self._is_current:
                 # Meanwhile the proxy keeps its old routes, but must follow changes of their endpoints.
                 return self._progress.task_until_applied(pending)
@@ -219,11 +220,11 @@ class IngressManager:
         if self._relay not in pods:
             await self._relay.stop(at_once=True)
         ready = [pod for pod in pods if await pod.reconcile(program, environment)]
-        # A proxy that listens on an IP address which is no longer the node's is reconfigured in any case.
+        # Even without current routes, reconfigure a proxy that listens on a former IP address of the node.
         if ready and (self._is_current or self._listening.is_at_stale_address(self._context.node.address)):
-            assignment = (
-                await self._choose(is_bound=True) if pods[-1] in ready else self._listening.assignment
-            )
+            assignment = self._listening.assignment
+            if pods[-1] in ready:
+                assignment = await self._choose_ports(is_bound=True)
             for pod in ready:
                 await self._apply(pod, self._desired_config(pod, assignment))
             self._listening.confirm(assignment)
@@ -258,7 +259,8 @@ class IngressManager:
             await asyncio.sleep(_TICK_S)
         async with self._lock:
             try:
-                await self._prepare(self._proxy if self._proxy.is_own(starting_pod) else self._relay)
+                is_proxy_pod = self._proxy.is_own(starting_pod)
+                await self._prepare(self._proxy if is_proxy_pod else self._relay)
             except (NoHAProxy, ProxyError, OSError) as error:
                 self._failed_prepare_uid = starting_pod.metadata.uid
                 raise OSError(str(error)) from None
@@ -285,7 +287,7 @@ class IngressManager:
         assignment = self._listening.assignment
         # `listening` has the addresses of each front, and is empty if no port has been chosen yet.
         if pod is self._pods[-1] or not assignment.listening:
-            assignment = await self._choose(is_bound=False)
+            assignment = await self._choose_ports(is_bound=False)
         await pod.prepare(program, self._desired_config(pod, assignment))
         self._listening.confirm(assignment)
 
@@ -330,7 +332,7 @@ class IngressManager:
             self._node, program, self._folder, is_isolated, has_relay=self._relay in self._pods
         )
 
-    async def _choose(self, *, is_bound: bool) -> PortAssignment:
+    async def _choose_ports(self, *, is_bound: bool) -> PortAssignment:
         """Chooses the port of each front. `is_bound` means that a proxy listens on the last chosen ports."""
         fronts = self.pieces.fronts.values()
         address = self._context.node.address
@@ -343,7 +345,7 @@ class IngressManager:
         layout = self._network.pods.layout
         # Without a pod network, pods on other nodes are reached through node ports on those nodes.
         nodes = () if layout else tuple(network.topology.nodes.values())
-        # These nodes do not answer this agent's network checks.
+        # The names of the nodes that do not answer this node's test packets.
         unreachable_nodes = frozenset(network.pods.rules.unreachable_nodes)
         node_facts = NodeRoutingFacts(
             self._node,
@@ -351,6 +353,7 @@ class IngressManager:
             layout,
             unreachable_nodes,
             nodes,
+            # The cluster's DNS domain, such as cluster.local.
             domain=network.pods.domain,
         )
         # Keep the old object if it is equal, because it caches derived values.
@@ -377,12 +380,12 @@ class IngressManager:
         """Extends the desired configuration to hold the requests for Services that are scaled to zero."""
         catalog = self._network.catalog
         # `is_on` is false until the node has seen a Service that can scale to zero.
-        ports = (
+        scalable_backends = (
             scale_to_zero_backends(catalog, self.pieces.backends, self._node_facts.domain)
             if self._scale_to_zero.is_on
             else {}
         )
-        if ports and self._sleeping is None:
+        if scalable_backends and self._sleeping is None:
             from orchestra_agent.network.ingress.sleeping import SleepingRoutes
 
             # The waker asks the leader to scale a workload up from zero.
@@ -390,7 +393,7 @@ class IngressManager:
             folder = self._proxy.folder
             self._sleeping = SleepingRoutes(waker, catalog, folder, self._counters, self._changed)
         if self._sleeping is not None:
-            self._desired = self._sleeping.extend_config(self._desired, ports)
+            self._desired = self._sleeping.extend_config(self._desired, scalable_backends)
 
     async def _counters(self) -> RequestCounters | None:
         """Returns HAProxy's request counters, which show how long a Service has been idle."""

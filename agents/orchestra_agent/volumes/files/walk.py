@@ -15,7 +15,7 @@ _DEPTH_MAX = 256
 
 
 def walk(top: Path) -> Iterator[tuple[str, os.stat_result]]:
-    """Yields a path and the status of each directory and regular file, a directory after its entries.
+    """Yields a path and the `stat` result of each directory and regular file, a directory after its entries.
 
     The path has the form /proc/self/fd/N, so no symlink can lead out of the volume. It is valid only until
     the next item is requested. Raises: OSError, VolumeFailure.

@@ -19,7 +19,7 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 # The measurements of running pods, by uid.
 Usages: TypeAlias = Mapping[str, metrics.Usage]
 
-# The resources whose requests the advice may lower, each with the granularity of the new request.
+# The resources whose requests the advice may lower. A lowered request is a multiple of the amount here.
 REQUEST_STEPS: Final = {"cpu": 10, "memory": MIB, "ephemeral-storage": MIB}
 # In dictionaries by container name, the key for the pod-level `spec.resources`.
 WHOLE_POD: Final = ""

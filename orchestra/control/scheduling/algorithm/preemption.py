@@ -87,21 +87,26 @@ def why_preemption_cannot_help(view: ClusterView, shape: PodShape, node: NodeVie
 
 
 def choose_preemption(
-    cycle: SchedulingCycle, shape: PodShape, occupants: Callable[[str], Sequence[Occupant]], first: str = ""
+    cycle: SchedulingCycle,
+    shape: PodShape,
+    occupants: Callable[[str], Sequence[Occupant]],
+    nominated_node: str = "",
 ) -> Preemption | None:
     """Returns the least harmful preemption, or None if none helps.
 
-    `occupants` returns the lower-priority pods on a node. The search begins with the node named `first`. As
-    in Kubernetes, all victims are on one node, even if a rule applies to its whole zone.
+    `occupants` returns the lower-priority pods on a node. `nominated_node`, the pending pod's
+    status.nominatedNodeName, is tried first. As in Kubernetes, all victims are on one node, even if an
+    anti-affinity or spread rule applies to the node's whole zone.
     """
-    return finish(choose_preemption_in_steps(cycle, shape, occupants, first, cycle.potential_nodes(shape)))
+    nodes = cycle.potential_nodes(shape)
+    return finish(choose_preemption_in_steps(cycle, shape, occupants, nominated_node, nodes))
 
 
 def choose_preemption_in_steps(
     cycle: SchedulingCycle,
     shape: PodShape,
     occupants: Callable[[str], Sequence[Occupant]],
-    first: str,
+    nominated_node: str,
     nodes: NodeSet,
 ) -> Steps[Preemption | None]:
     """Does the work of `choose_preemption` among `nodes`, and yields after each node.
@@ -111,7 +116,7 @@ def choose_preemption_in_steps(
     for exclusion in cycle.exclusions(shape):
         # Evictions can satisfy a rule only on a node that has some of the pods that the rule counts.
         nodes &= ~exclusion.nodes | (exclusion.counter.nodes_with_pods() if exclusion.counter else 0)
-    ordered = sorted(cycle.nodes_of(nodes), key=lambda node: node.name != first)
+    ordered = sorted(cycle.nodes_of(nodes), key=lambda node: node.name != nominated_node)
     # Skip the nodes that are too small even when empty, since simulating evictions is expensive.
     large_enough = (
         n for n in ordered if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
@@ -144,7 +149,7 @@ def _select_victims_on_node(
     # For each required pod affinity term, the label selector and namespaces ("scope") of the pods that the
     # pending pod must be near. Anti-affinity terms have a negative weight.
     affinity_scopes = [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0]
-    # Each rule that excludes this node must count at least one occupant, or no eviction can satisfy it.
+    # The selector of each rule that excludes this node must match an occupant, or no eviction can help.
     queries = [
         exclusion.counter.query
         for exclusion in cycle.exclusions(shape)

@@ -79,11 +79,9 @@ class ReadableParameters(Plugin[Any]):
         )
         if is_same or not spec.HasField(field) or caller.user.is_superuser:
             return
-        attributes, missing_text = (
-            self._for_policy(request.obj) if is_policy else await self._for_binding(spec)
-        )
+        attributes, denial = self._for_policy(request.obj) if is_policy else await self._for_binding(spec)
         if not await caller.may(attributes):
-            why = f'Forbidden: user "{caller.user.name}" {missing_text}'
+            why = f'Forbidden: user "{caller.user.name}" {denial}'
             raise invalid(
                 request.kind.kind, request.name, [Violation(f"spec.{field}", why, "FieldValueForbidden")]
             )
@@ -91,7 +89,7 @@ class ReadableParameters(Plugin[Any]):
     def _for_policy(
         self, policy: "admissionregistration.ValidatingAdmissionPolicy"
     ) -> tuple[Attributes, str]:
-        """Returns the permission that a policy's author needs, and the message for its absence."""
+        """Returns the permission that a policy's author needs, and the message if they lack it."""
         kind = policy.spec.paramKind
         group, resource = _parameter_resource(self._gate.authorizer.kinds, policy)
         return Attributes("get", group, resource, namespace="*", name="*"), (
@@ -102,7 +100,7 @@ class ReadableParameters(Plugin[Any]):
     async def _for_binding(
         self, spec: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
     ) -> tuple[Attributes, str]:
-        """Returns the permission that a binding's author needs, and the message for its absence."""
+        """Returns the permission that a binding's author needs, and the message if they lack it."""
         reference = spec.paramRef
         # `cache` returns the informer for a kind. `catch_up` waits until the authorizer's informers have
         # reached the store's current revision, so that a policy that was just created is found.
@@ -112,13 +110,13 @@ class ReadableParameters(Plugin[Any]):
         policy = policies.get("", spec.policyName)
         group, resource = _parameter_resource(self._gate.authorizer.kinds, policy)
         verb = "get" if reference.name else "list"
-        missing_text = f'does not have "{verb}" permission on the object referenced by paramRef'
+        denial = f'does not have "{verb}" permission on the object referenced by paramRef'
         if resource == "*":
-            missing_text = (
+            denial = (
                 f'does not have "{verb}" permission for all groups, versions and resources, which it needs '
                 f"while the policy {spec.policyName} or its paramKind cannot be found"
             )
-        return Attributes(verb, group, resource, reference.namespace, reference.name), missing_text
+        return Attributes(verb, group, resource, reference.namespace, reference.name), denial
 
 
 def _parameter_resource(

@@ -19,7 +19,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.resources import amount_of
 from orchestra.pb import core, discovery
 
-# No endpoint may be expected to get more than this multiple of an even share of the traffic.
+# The limit on an endpoint's expected traffic, as a multiple of the average traffic per endpoint.
 _OVERLOAD_MAX: Final = 1.2
 _CONTROL_PLANE_LABELS: Final = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
 # `add_hints` yields to its caller after setting this many hints.
