@@ -1,8 +1,8 @@
 """Resolves the target of a proxy request, `[SCHEME:]NAME[:PORT]`, to a pod and a port number.
 
 A proxy request is an HTTP request to a pod or a Service through the API server, as with Kubernetes' `proxy`
-subresource. `proxy.py` and the command line's `port-forward` call this module. With Orchestra's scale to
-zero, an idle workload has no pods (it "sleeps") until its Service is used.
+subresource. `proxy.py` and the command line's `port-forward` call this module. Orchestra can scale an idle
+workload to zero (it "sleeps"). `client.use_service` scales it up again, and waits for a ready pod.
 """
 
 import random
@@ -49,7 +49,7 @@ async def keep_awake(client: Client, namespace: str, name: str, stack: AsyncExit
 
 
 async def service_endpoint(client: Client, namespace: str, target: Target) -> tuple[str, int]:
-    """Returns the name and the port of a random ready pod of the Service. Raises: ApiError."""
+    """Returns the name and the containerPort of a random ready pod of the Service. Raises: ApiError."""
     service = await client.get(SERVICE, namespace, target.name)
     endpoints = ready_pod_ports(service, await service_slices(client, namespace, target.name), target)
     random.shuffle(endpoints)

@@ -5,7 +5,8 @@ The rest is queued in its stream, and streams with queued data are served round-
 has one `Sender`, which also holds the table of open streams and accounts for their memory.
 
 `HEADER` packs a frame's header from three numbers: `length << 8 | type`, the flags, and the stream ID. A
-stream's `local_ended` and `remote_ended` tell whether this side and the peer have finished sending.
+stream's `local_ended` and `remote_ended` tell whether this side and the peer have finished sending. Its
+queue, `pending`, is None or has (data, frame flags) pairs. Trailers come last, as (header block, None).
 
 `OverheadLimiter` limits the CPU time that the peer can waste, as with a flood of tiny frames. `charge(cost)`
 adds about `cost` microseconds to its `level`, which drains over time, and raises ConnectionFailure if that is
@@ -51,7 +52,7 @@ class Sender:
         self._held_bytes = 0
         # What the application has to learn, from both receiving and sending. Each event is a tuple: its type,
         # the stream, a detail such as RESET's error code, and whether the peer has finished sending. WRITABLE
-        # means that the stream's queue, `pending`, has been sent.
+        # means that the stream's queue has been sent. It occurs only if `is_writer_waiting` was set.
         self.events: list[Event] = []
         # Encoded frames, and pieces of them, that `take_output()` has not returned yet.
         self.output: list[bytes | memoryview] = []
@@ -81,7 +82,8 @@ class Sender:
         self._is_header_table_disabled = False
         # The ID of the last stream that this side has opened. A client starts at -1, so its first ID is 1.
         self.last_local_stream_id = -1 if client else 0
-        # The highest ID of a stream that this side has reset.
+        # The highest ID of a stream that this side has reset. `Http2Connection` tolerates frames for closed
+        # streams up to this ID, because the peer may have sent them before it saw the reset.
         self.highest_reset_id = 0
         # Whether no new stream may be opened, because the peer has sent GOAWAY or the IDs are used up.
         self.going_away = False
@@ -336,7 +338,7 @@ class Sender:
             pending = stream.pending
             if pending and stream.send_window > 0:
                 self._send_part(stream, pending)
-                # Flags of None mark the trailers, which follow all data.
+                # Flags of None mark the trailers.
                 if pending and pending[0][1] is not None:
                     self._mark_ready(stream)
                 else:

@@ -24,7 +24,7 @@ from orchestra.store.objects import ObjectStore
 class ObjectWrites:
     """Writes objects for callers of etcd's API. The methods take keys under /registry/, and raise ApiError.
 
-    gate: authorizes API requests. `gate.keys` are the keys for encryption at rest.
+    gate: authorizes API requests. `gate.keys` holds the cryptographic keys for encryption at rest.
     objects: validates, admits and stores API objects. `objects.store` is the key-value store that it uses.
     """
 

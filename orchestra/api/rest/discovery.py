@@ -69,7 +69,8 @@ class _Discovery:
         self._routes = routes
         # The cache of the CustomResourceDefinitions (CRDs).
         self._crds = routes.defined
-        # (`routes.kinds.version`, all groups at that version). The version changes when the served kinds do.
+        # (`routes.kinds.version`, the result of `_groups()` at that time). That `version` is not an API
+        # version: it counts the changes to the served kinds.
         self._cached_groups: tuple[int, Groups] = -1, {}
 
     async def _groups(self, only_group: str | None = None) -> Groups:
@@ -80,10 +81,10 @@ class _Discovery:
             await self._crds.catch_up()
         if only_group is not None:
             return group_routes(await self._routes.all(only_group))
-        version = self._routes.kinds.version
-        if version == self._cached_groups[0]:
+        change_count = self._routes.kinds.version
+        if change_count == self._cached_groups[0]:
             return self._cached_groups[1]
-        self._cached_groups = version, group_routes(await self._routes.all())
+        self._cached_groups = change_count, group_routes(await self._routes.all())
         return self._cached_groups[1]
 
     def _as_listed(self, routes: Sequence[RestRoute]) -> Sequence[RestRoute]:
@@ -181,8 +182,8 @@ class _Discovery:
             service = await aggregator.find(group, version)
             if service is None:
                 return await local_handler(call)
-            # This proxies the request, and returns None once it has sent the response. Orchestra can serve
-            # metrics.k8s.io itself, so for that API it falls back to `local_handler` if the server is down.
+            # This proxies the request to the extension API server, sends the response, and returns None. For
+            # metrics.k8s.io, which Orchestra also serves, it uses `local_handler` if that server is down.
             return await aggregator.forward(call, service, local_handler)
         versions = merge_groups(await self._groups(group), await aggregator.services(), group).get(group)
         if versions is None:

@@ -101,7 +101,7 @@ def _walk(path: Path, archive_name: str, warn: Callable[[str], None]) -> Iterato
 
 
 def _data_ranges(file: BinaryIO, size: int) -> list[tuple[int, int]]:
-    """The (offset, size) of each part that is not a hole."""
+    """Returns the (offset, size) of each piece of the file that is not a hole."""
     if not hasattr(os, "SEEK_DATA"):
         return [(0, size)]
     found: list[tuple[int, int]] = []
@@ -119,7 +119,7 @@ def _data_ranges(file: BinaryIO, size: int) -> list[tuple[int, int]]:
 
 
 def _mark_sparse(member: tarfile.TarInfo, pieces: list[tuple[int, int]]) -> bytes:
-    """Marks a member as sparse, and returns the list of its data ranges, encoded to precede its data.
+    """Marks a member as sparse, and returns the list of `pieces`, encoded to precede the member's data.
 
     Source: GNU tar, "PAX Format, Version 1.0" of sparse files.
     """
@@ -176,8 +176,8 @@ def unpack(stream: ReadableStream, base: str, target: Path, warn: Callable[[str]
     Existing regular files are replaced. An entry is refused if its path already has a device, a pipe, a
     socket, a symlink that points out of `target`, or a directory (unless the entry is a directory too).
 
-    Raises: OrchestraError for a name that would leave `target`. If entries were refused, the others are still
-    unpacked, and the exception `Reported` then lists the refused ones.
+    Raises: OrchestraError for a name that would leave `target`. If entries were refused, it unpacks the
+    others and then raises `Reported`, an OrchestraError with one line for each refused entry.
     """
     unpacker = _Unpacker(base, target, warn)
     count = 0
@@ -246,14 +246,14 @@ class _Unpacker:
 
     def _refuses_to_replace(self, local_path: Path, member: tarfile.TarInfo) -> bool:
         """Whether the path has a file that must not be replaced. If so, adds a message to `refused`."""
-        first = self._spellings.setdefault(str(local_path).casefold(), str(local_path))
+        first_spelling = self._spellings.setdefault(str(local_path).casefold(), str(local_path))
         try:
             status = local_path.lstat()
         except FileNotFoundError:
             return False
-        if first != str(local_path) and local_path.name not in os.listdir(local_path.parent):
+        if first_spelling != str(local_path) and local_path.name not in os.listdir(local_path.parent):
             self.refused.append(
-                f"{local_path}: is the same as {first} on this disk, which ignores case: not copied"
+                f"{local_path}: is the same as {first_spelling} on this disk, which ignores case: not copied"
             )
             return True
         mode = status.st_mode
@@ -313,13 +313,13 @@ def _make_directory(local_path: Path, member: tarfile.TarInfo) -> None:
 def write_into(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
     """Writes an entry's content to a path, as `cp -f` does.
 
-    It follows links, and writes to devices, pipes and /dev/stdout. A file also gets the mode and the time.
+    It follows links, and writes to devices, pipes and /dev/stdout. A file also gets the mode and the mtime.
     Raises: OSError with the path.
     """
-    stream = _descriptor_for(path)
+    descriptor = _descriptor_for(path)
     try:
-        if stream is not None:
-            with os.fdopen(os.dup(stream), "wb") as out:
+        if descriptor is not None:
+            with os.fdopen(os.dup(descriptor), "wb") as out:
                 _copy(archive, member, out)
         elif path.exists() and not path.is_file():
             with path.open("wb") as out:

@@ -145,14 +145,15 @@ class Edge:
         for change in changes:
             key = change.key
             update = _encode_update(change)
-            # A key is ("certificate", NAME) or ("front", NAME). Only the key of a host has three elements.
+            # A key is ("certificate", NAME), ("front", NAME), or for a host a HostKey, a tuple of three.
             is_certificate = len(key) == 2 and key[0] == "certificate"
             sent = self._sent_certificates if is_certificate else self._sent_hosts_and_fronts
             if change.removed and sent.pop(key, None) is not None:
                 other_updates[key] = update
                 is_front = len(key) == 2 and not is_certificate
                 if is_front:
-                    # Reset the deadlines by which the nodes must report on this front, in case it returns.
+                    # Each node has a deadline to report whether it listens on a front. If this front is added
+                    # again, those deadlines must start over.
                     self.proxies.forget_front(str(key[1]))
             elif not change.removed and sent.get(key) != update:
                 sent[key] = update
@@ -164,8 +165,8 @@ class Edge:
             if (outbox := self._feed.outbox(node)) is not None:
                 # Both methods replace a queued update that has the same key. push() keeps its position, and
                 # push_all() moves it to the end. A certificate must stay ahead of the hosts that use it.
-                for name, update in certificate_updates.items():
-                    outbox.push(name, update)
+                for certificate_key, update in certificate_updates.items():
+                    outbox.push(certificate_key, update)
                 outbox.push_all(other_updates)
 
     def _selection_changed(self, added: Iterable[str], dropped: Iterable[str]) -> None:
@@ -173,6 +174,7 @@ class Edge:
         for outbox in filter(None, map(self._feed.outbox, added)):
             outbox.push_all(self._snapshot())
         if outboxes := list(filter(None, map(self._feed.outbox, dropped))):
+            # All keys are tuples. The `isinstance` is for the type checker.
             keys = (
                 key
                 for key in (*self._sent_hosts_and_fronts, *self._sent_certificates)

@@ -4,7 +4,8 @@ A "fleet" is a set of hosts that Orchestra manages over SSH. Every fleet command
 runs its steps through it, so that one failing host does not abort the work on the others.
 
 An `InventoryHost` is a machine as the fleet's list of hosts describes it, and a `RemoteHost` runs commands on
-it. A RemoteHost's `name` is its node's name, and its `display_name` is its SSH target.
+it. A RemoteHost's `name` is its node's name, and its `display_name` is its SSH target. Its `failure` is the
+text of its error, or "" if it has not failed.
 """
 
 import asyncio
@@ -95,6 +96,5 @@ class FleetOperation:
         Raises: OrchestraError.
         """
         working = [each for each in remotes if not each.failure]
-        # The members are the cluster's masters, by name.
-        members = await self.cluster.get_members() if working else {}
-        return sorted(working, key=lambda each: restart_rank(each.name, members))
+        masters_by_name = await self.cluster.get_members() if working else {}
+        return sorted(working, key=lambda each: restart_rank(each.name, masters_by_name))

@@ -71,7 +71,7 @@ def process_identity(pid: int) -> str:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].decode().split()
     except (FileNotFoundError, ProcessLookupError):
         return ""
-    # The list begins at the third field of proc(5), after the command's name.
+    # The state is a letter: Z for a zombie, X for a dead process.
     process_state = fields[0]
     # A zombie counts as running while it has other threads, because those may still hold its locks and ports.
     if process_state in "ZX" and int(fields[_THREAD_COUNT_FIELD]) <= 1:

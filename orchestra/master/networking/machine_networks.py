@@ -95,6 +95,7 @@ class Reservations:
         before, self._sockets = self._sockets, []
         for network in networks:
             self._sockets.append(socket.socket(socket.AF_UNIX))
+            # The random suffix lets several sockets, old and new or of several masters, hold the same range.
             self._sockets[-1].bind(f"\0{_SOCKET},{network},{cluster},{os.urandom(8).hex()}")
         for each in before:
             each.close()

@@ -6,9 +6,9 @@ to `status`; Kubernetes calls these the reset fields. The store builds a scope f
 to `recording.py`, which updates the object's metadata.managedFields.
 
 `Entries` are those managedFields in parsed form, and a `FieldSet` is a set of field paths.
-`field_sets.outside(a, b)` returns the paths of `a` that are not at or below a path of `b`, and `inside(a, b)`
-returns the rest of `a`. A `Layout` is a merge schema: it says which lists and maps are atomic, and by which
-keys the items of other lists are identified.
+`field_sets.inside(a, b)` returns the paths of `a` that are at or below a path of `b`, and `outside(a, b)`
+returns the others. `difference(a, b)` removes only the exact paths of `b`. A `Layout` is a merge schema: it
+says which lists and maps are atomic, and by which keys the items of other lists are identified.
 """
 
 from collections.abc import Callable
@@ -122,9 +122,9 @@ class WriteScope(NamedTuple):
     seconds: int
     # Returns the kind's form for an apiVersion, or None if that version is not served.
     form_of: Callable[[str], VersionForm | None]
-    # False if the write ignores changes to the metadata. Besides Kubernetes' REST API, Orchestra has a gRPC
-    # API. Its writes to a built-in kind's subresource other than `scale` ignore them, as do such writes by
-    # controllers. REST requests never do.
+    # False if the write ignores changes to the metadata. That is so if a controller or a client of
+    # Orchestra's own gRPC API writes to a built-in kind's subresource other than `scale`, unless it asks for
+    # Kubernetes' exact rules. It is always True for Kubernetes' REST API.
     writes_metadata: bool = True
 
     def without_ignored(self, fields: FieldSet) -> FieldSet:

@@ -27,7 +27,7 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
     get any Secret by naming it.
     """
     references = volume_and_env_references(pod)
-    # `mirrored_hash` is empty unless the pod is a mirror pod.
+    # Only a mirror pod has a `mirrored_hash`: the hash of the static pod that it stands for.
     if not pod.spec.imagePullSecrets or mirrored_hash(pod):
         return references
     return references | {(SECRET, each.name) for each in pod.spec.imagePullSecrets if each.name}
@@ -63,9 +63,9 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
 
 
 def _references_in_volumes(spec: core.PodSpec) -> Iterator[Reference]:
-    # The standard token volume (kube-api-access-*) refers to the ConfigMap kube-root-ca.crt, but the agent
-    # writes its files without reading that, so it is skipped. `removable_volume_name` returns its name, or ""
-    # if the pod lacks it or has customized it.
+    # Skip the standard token volume (kube-api-access-*). It refers to the ConfigMap kube-root-ca.crt, but the
+    # agent can write the volume's files without that ConfigMap. The name is "" if the pod has no such volume
+    # or has customized it.
     token_volume_name = removable_volume_name(spec)
     for volume in spec.volumes[:]:
         if volume.name != token_volume_name:

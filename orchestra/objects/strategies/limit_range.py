@@ -83,8 +83,8 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                 )
             errors.unique(f"{path}.type", item.type, seen=types)
             _validate_quantities(errors, path, item)
-            # `_validate_ordering` needs quantities that can be parsed. One that cannot is never a lenient
-            # violation, so the call is safe if there are no violations or only lenient ones.
+            # `_validate_ordering` must not get a malformed quantity. Such a quantity always causes a
+            # violation that is not lenient.
             if all(violation.lenient for violation in errors.violations):
                 _validate_ordering(errors, path, item)
 
@@ -120,7 +120,10 @@ def _validate_quantities(errors: FieldErrors, path: str, item: core.LimitRangeIt
 
 
 def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
-    """Checks that min <= defaultRequest <= default <= max for each resource, and that the ratios fit."""
+    """Checks that min <= defaultRequest <= default <= max, and that 1 <= maxLimitRequestRatio <= max/min.
+
+    For a resource that cannot be overcommitted, defaultRequest must also equal default.
+    """
     from orchestra.objects.validation.pod.resources import may_overcommit
 
     fields = {

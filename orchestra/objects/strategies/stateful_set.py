@@ -206,16 +206,14 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("Replicas", f"{spec.replicas} desired | {obj.status.replicas} total")
-        # Orchestra can scale an idle workload to zero, which it calls sleeping. The text is empty for a
-        # workload that is not sleeping.
+        # Orchestra can scale an idle workload to zero. `sleep_text` describes that state, or returns "".
         if state := sleep_text(obj):
             out.field("State", state)
         out.field("Update Strategy", update.type)
-        # The optional last argument of `field`, `labels` and `annotations`, here 1, is the indentation level.
         if update.HasField("rollingUpdate"):
-            out.field("Partition", update.rollingUpdate.partition, 1)
+            out.field("Partition", update.rollingUpdate.partition, level=1)
         if update.rollingUpdate.HasField("maxUnavailable"):
-            out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), 1)
+            out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), level=1)
         # Writes the line "Pods Status", which counts the set's pods by phase.
         describe_pods(out, obj.metadata.uid, related)
         describe_template(out, spec.template)
@@ -226,12 +224,12 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
 def _describe_claims(out: Description, claims: Sequence[storage.PersistentVolumeClaim]) -> None:
     out.line("Volume Claims:" if claims else "Volume Claims:\t<none>")
     for claim in claims:
-        out.field("Name", claim.metadata.name, 1)
-        out.field("StorageClass", claim.spec.storageClassName, 1)
-        out.labels("Labels", claim.metadata.labels, 1)
-        out.annotations(claim.metadata.annotations, 1)
-        out.field("Capacity", storage_size_text(claim.spec.resources.requests), 1)
-        out.field("Access Modes", f"[{' '.join(claim.spec.accessModes)}]", 1)
+        out.field("Name", claim.metadata.name, level=1)
+        out.field("StorageClass", claim.spec.storageClassName, level=1)
+        out.labels("Labels", claim.metadata.labels, level=1)
+        out.annotations(claim.metadata.annotations, level=1)
+        out.field("Capacity", storage_size_text(claim.spec.resources.requests), level=1)
+        out.field("Access Modes", f"[{' '.join(claim.spec.accessModes)}]", level=1)
 
 
 # `strategy.py` finds a kind's strategy under this name in the kind's module.

@@ -99,7 +99,7 @@ class Strategy(Generic[ObjectT]):
     # The column headers of `get`, and the headers that `-o wide` adds.
     columns: tuple[str, ...] = ("NAME", "AGE")
     wide_columns: tuple[str, ...] = ()
-    # When the output of `describe` ends with a section for the object's Events.
+    # Whether `describe` prints an Events section: always, only if the object has Events, or never.
     describes_events: Literal["always", "if any", "never"] = "always"
     # The texts for `explain` and OpenAPI, by protobuf message type and field: docs["PodSpec"]["nodeName"].
     # The field "" describes the type itself.
@@ -150,7 +150,7 @@ class Strategy(Generic[ObjectT]):
         """Checks the rules that apply only to new objects."""
 
     def validate_update(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
-        """Checks the rules that compare two versions, mostly that immutable fields are unchanged."""
+        """Checks the rules that compare `new` with `old`, mostly that immutable fields are unchanged."""
 
     def validate_status_update(self, errors: "FieldErrors", new: ObjectT, old: ObjectT) -> None:
         """Checks a write of the `status` subresource."""

@@ -4,9 +4,9 @@ Unlike Kubernetes, Orchestra can copy a local volume's data between nodes. The m
 server. The node agent's `VolumeCatalog` has the PersistentVolume objects that the master has sent, and knows
 each volume's `users`: the pods that may have it open.
 
-`dispatcher.py` calls `run_command`. It waits until the command is safe according to that catalog, and then
-runs it in a child process, the *copier* (`volumes/copier`). It relays the copy's data between the copier and
-the master's gRPC stream (a `StreamCall`).
+`dispatcher.py` calls `run_command`, which waits until the command is safe according to that catalog, and then
+runs it in a child process, the *copier* (`volumes/copier`). The agent relays the copy's data between the
+copier and the master's gRPC stream (a `StreamCall`).
 
 A volume's *home* is its directory on the node, in which the folder `data` is what pods mount. A volume is *on
 hold* while an annotation keeps new pods from using it, as during a move.
@@ -42,6 +42,7 @@ from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.volumes import freezer
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 
+# How long a command waits to become safe, or for deleted pods to stop, before it fails.
 _WAIT_S: Final = 60.0
 _PIECE_BYTES: Final = 256 << 10
 
@@ -60,7 +61,7 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
         or volumes.is_marked_for_erasure(volume)
     ):
         return "the volume was deleted"
-    # The master's PersistentVolume is older than one that the node has seen, as after a restore of the store.
+    # The master's PersistentVolume is older than one that the node has seen, as after a database restore.
     if catalog.is_outdated(command.volume):
         return OUTDATED_MESSAGE
     is_on_hold = volumes.HOLD in volume.metadata.annotations
@@ -91,7 +92,8 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
 async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
     """Waits until the volume's deleted pods, such as force-deleted ones, have stopped on this node.
 
-    The master does not know that they still write, and would assume that this copy has all of their writes.
+    These are the `unlisted_users`. The master does not know that they still write, and would assume that this
+    copy has all of their writes.
     """
     try:
         async with asyncio.timeout(_WAIT_S):
@@ -148,8 +150,8 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     command = CopyCommand.FromString(encoded)
     catalog = context.volumes
     settings = context.settings
-    # Such a command sends `data` away, for a replica, a move or a backup. The copy must not miss the last
-    # writes of a deleted pod.
+    # These two values mark a SEND or EXPORT of the live data, for a replica, a move or a backup. The copy
+    # must not miss the last writes of a deleted pod.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, node=settings.name)
@@ -239,5 +241,6 @@ async def _handle_control_messages(
             if message.get("pause"):
                 writer.write(json.dumps(await pause.begin()).encode() + b"\n")
             elif "pause" in message:
+                # {"pause": false}: the copier has thawed the containers.
                 pause.close()
     raise OrchestraError("the process that copies has died: see the agent's log")

@@ -35,8 +35,8 @@ _GRACE_SECONDS: Final = 0.05
 _STALL_SECONDS: Final = 1.0
 # How long a closing connection waits for the peer to read the remaining output.
 LINGER_SECONDS: Final = 5.0
-# One read can bring 20,000 messages. A connection parses it in slices of _SLICE_BYTES, and yields to the
-# event loop after _READ_BUDGET_SECONDS.
+# Parsing one read can take long, as it may hold 20,000 tiny messages. So a connection parses it in slices of
+# _SLICE_BYTES, and yields to the event loop after _READ_BUDGET_SECONDS.
 _SLICE_BYTES: Final = 4096
 _READ_BUDGET_SECONDS: Final = 0.002
 
@@ -81,6 +81,7 @@ class BaseConnection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         # The peer's certificate as DER. None without TLS, or if the peer has presented none.
         self.peer_certificate: bytes | None = None
+        # The connection as RPC handlers see it. All its calls share this object.
         self.origin = RequestOrigin()
         self._is_flush_scheduled = False
         # An empty context for scheduling `flush`, or the event loop would copy the current one each time.
@@ -238,8 +239,8 @@ class BaseConnection(asyncio.Protocol):
         interval = keepalive.interval_ms / 1000
         timeout = keepalive.timeout_ms / 1000
         # Whether a peer that does not answer pings stays connected while its kernel acknowledges TCP segments
-        # (`is_acknowledged`). `peer_may_stall` means that the peer has set `may_stall` (see `__init__`).
-        may_pause = keepalive.allows_pauses or self.http2.control.peer_may_stall
+        # (`is_acknowledged`). Our own settings may allow that, or the peer may ask for it (see `__init__`).
+        tolerates_stall = keepalive.allows_pauses or self.http2.control.peer_may_stall
         # The seconds until the next check.
         wait = interval - (now - self._last_received_at)
         if self._pinged_at is not None and self._last_received_at >= self._pinged_at:
@@ -256,8 +257,8 @@ class BaseConnection(asyncio.Protocol):
             wait = min(interval, timeout)
         elif now - self._pinged_at < timeout:
             wait = min(interval, timeout - (now - self._pinged_at))
-        elif may_pause and is_acknowledged(self.transport):
-            # The peer's process is paused, but its machine is alive.
+        elif tolerates_stall and is_acknowledged(self.transport):
+            # The peer's process is blocked or suspended, but its machine is alive.
             self._pinged_at = None
             wait = interval
         elif not self._overdue or has_unread(self.transport):

@@ -55,7 +55,7 @@ class Http1Handover(asyncio.Protocol):
         if self._transport.is_closing():
             return
         server = self._server
-        # All HTTP/1 connections share one server. `web` is the handler for requests that are not gRPC calls.
+        # All HTTP/1 connections share one Http1Server, which passes their requests to the handler `web`.
         server.http1 = server.http1 or module.Http1Server(server, server.web)
         self._inner = inner = server.http1.protocol(self.origin)
         inner.connection_made(self._transport)
@@ -112,7 +112,7 @@ class Http1Handover(asyncio.Protocol):
         self._server.drained(self)
 
     def abort(self, why: str) -> None:
-        """Disconnects at once."""
+        """Disconnects at once. Only HTTP/2 connections use the reason `why`, here and in `end`."""
         self._unregister()
         self._transport.abort()
 

@@ -70,10 +70,10 @@ class NodeClock:
         self.translate_to_send(copy.status)
         return copy
 
-    def translate_to_send(self, request: Message) -> None:
+    def translate_to_send(self, message: Message) -> None:
         """Translates the timestamps in a message for the node, in place."""
         if self.ahead_ns:
-            _shift(request, by_ns=self.ahead_ns, latest_ns=None)
+            _shift(message, by_ns=self.ahead_ns, latest_ns=None)
 
 
 def _statuses(reports: Iterable[agent.PodReport]) -> list[core.PodStatus]:
@@ -87,15 +87,15 @@ def _ahead_by_conditions(message: agent.AgentMessage, now_ns: int) -> int | None
     That is truncated to seconds, which leaves a range of possible offsets, such as 2.4 to 3.4 seconds. The
     result is the value in that range that is closest to zero.
     """
-    part = message.WhichOneof("message")
-    if part not in ("register", "node_report"):
+    kind = message.WhichOneof("message")
+    if kind not in ("register", "node_report"):
         return None
-    latest_ns = max((ns_of(c.lastHeartbeatTime) for c in getattr(message, part).conditions), default=0)
-    if not latest_ns:
+    heartbeat_ns = max((ns_of(c.lastHeartbeatTime) for c in getattr(message, kind).conditions), default=0)
+    if not heartbeat_ns:
         return None
-    if latest_ns > now_ns:
-        return latest_ns - now_ns
-    return min(latest_ns + NS_PER_SECOND - now_ns, 0)
+    if heartbeat_ns > now_ns:
+        return heartbeat_ns - now_ns
+    return min(heartbeat_ns + NS_PER_SECOND - now_ns, 0)
 
 
 @lru_cache(maxsize=1024)

@@ -25,7 +25,7 @@ class IngressClassReconciler:
     """Creates the class if it is missing. It never overwrites a user's `is-default-class: "false"`."""
 
     def __init__(self, context: ControllerContext) -> None:
-        # `context.objects` reads and writes API objects. The queue uses its `rng` for the jitter of retries.
+        # `rng` provides the jitter of retries.
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._classes = context.informers.of(INGRESS_CLASS)

@@ -63,7 +63,7 @@ class ServiceUse:
             self._scale_to_zero_index.record_use(target)
 
     def has_open_request(self, target: str) -> bool:
-        """Whether a request to the target is in progress through a master."""
+        """Whether a `using` block for the target is open, as during a proxied request."""
         return target in self._open_requests
 
     def using_pod(self, pod: core.Pod) -> AbstractContextManager[None]:

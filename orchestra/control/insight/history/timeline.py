@@ -47,8 +47,9 @@ class _Ring:
         self.size = 0
 
     def drop(self, id_: str) -> None:
-        if (gone := self.marks.pop(id_, None)) is not None:
-            self.size -= len(gone[2]) + _OVERHEAD_BYTES
+        if id_ in self.marks:
+            _, _, encoded = self.marks.pop(id_)
+            self.size -= len(encoded) + _OVERHEAD_BYTES
 
 
 class Timeline:
@@ -56,7 +57,7 @@ class Timeline:
 
     def __init__(self) -> None:
         self._rings: defaultdict[tuple[int, bool], _Ring] = defaultdict(_Ring)
-        # The serial number of the newest mark. It increases with each mark that is added.
+        # The serial number of the newest mark. A reader passes it to `after` later, to get only newer marks.
         self.serial = 0
 
     def add(self, mark: pb.Mark) -> None:

@@ -1,4 +1,4 @@
-"""The scheduler's filter plugins for pods that need a network namespace, or NetworkPolicy enforcement.
+"""The scheduler's filter plugins for pods that need a pod network, or NetworkPolicy enforcement.
 
 Unlike in Kubernetes, a node may have no pod network, so that its pods share the host's network, or it may be
 unable to enforce NetworkPolicies. A PodShape has the fields of a pod that affect scheduling, and a NodeView

@@ -66,7 +66,7 @@ class WebhookReviewer(Reviewer):
         self._last_index: WebhookIndex | None = None
 
     def wants(self, attributes: Attributes) -> bool:
-        """Returns whether the rules of some webhook match the request, so that this step has to run."""
+        """Returns whether the rules of some webhook match the request."""
         hooks = attributes.snapshot.memoized(WebhookIndex)
         if hooks is not self._last_index:
             self._last_index = hooks
@@ -119,8 +119,8 @@ class WebhookReviewer(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
-                # A patch may contain secret data, such as that of a Secret. With `quoted=KIND`, the audit
-                # annotation is added only if the audit policy logs the contents of objects of that kind.
+                # A patch may contain secret data. `quoted` names the kind whose contents the annotation
+                # reveals. The annotation is added only if the audit policy logs the contents of that kind.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )
@@ -185,9 +185,9 @@ class WebhookReviewer(Reviewer):
             for _, form in matching:
                 # This caches the objects' encoded JSON, so that the concurrent calls do not each encode them.
                 await attributes.encoded_documents(form)
-            async with asyncio.TaskGroup() as calls:
+            async with asyncio.TaskGroup() as tasks:
                 for hook, form in matching:
-                    calls.create_task(call(hook, form))
+                    tasks.create_task(call(hook, form))
         if errors:
             raise errors[0]
 
@@ -202,8 +202,8 @@ async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | No
     expressions = await import_in_thread("orchestra.store.objects.admission.expressions")
     with attributes.author.waiting():
         outcome = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
-    # Unlike in Kubernetes, the writes that register a node ignore a webhook's failure whatever its
-    # failurePolicy, since the webhook's pod may be on that node. Only they have a time budget for webhooks.
+    # Unlike in Kubernetes, a write that registers a node ignores a webhook's failure whatever its
+    # failurePolicy, since the webhook's pod may be on that node. The next line detects such a write.
     is_node_registration = attributes.author.webhook_budget_seconds is not None
     # A string is the message of an evaluation error.
     if isinstance(outcome, str) and not hook.fails_open and not is_node_registration:
