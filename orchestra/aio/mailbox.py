@@ -92,23 +92,23 @@ class Mailbox(Generic[T]):
             _wake_one(self._writers)
 
 
-async def _wait(queue: deque[asyncio.Future[None]]) -> None:
+async def _wait(waiters: deque[asyncio.Future[None]]) -> None:
     waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    queue.append(waiter)
+    waiters.append(waiter)
     try:
         await waiter
     except asyncio.CancelledError:
-        if waiter in queue:
-            queue.remove(waiter)
+        if waiter in waiters:
+            waiters.remove(waiter)
         elif waiter.done() and not waiter.cancelled():
             # This task was woken and then cancelled before it ran: pass the wake-up on to the next waiter.
-            _wake_one(queue)
+            _wake_one(waiters)
         raise
 
 
-def _wake_one(queue: deque[asyncio.Future[None]]) -> None:
-    while queue:
-        waiter = queue.popleft()
+def _wake_one(waiters: deque[asyncio.Future[None]]) -> None:
+    while waiters:
+        waiter = waiters.popleft()
         if not waiter.done():
             waiter.set_result(None)
             return

@@ -65,7 +65,7 @@ class ElectionService:
         try:
             if not result.succeeded:
                 # The caller is already a candidate with this lease, and keeps its place in the queue.
-                existing = range_result_at(result, index=0).kvs[0]
+                existing = range_result_at(result, index=0).kvs[0]  # The result of `Range(key)` above.
                 own_revision = existing.create_revision
                 if existing.value != request.value:
                     await self._proclaim(key, own_revision, lease, request.value)

@@ -134,6 +134,7 @@ def _alternative_names(parsed: Extensions, value: DerReader) -> None:
             if tag == URI:
                 names.uri_host(name)  # Only to validate the URI.
             parsed.names.append((tag, name))
+    # Go counts the extension as not understood if it has no name of a known type.
     parsed.is_partly_understood = not parsed.names
 
 
@@ -160,7 +161,8 @@ def _subtrees(parsed: Extensions, entries: DerReader) -> Subtrees:
             if tag == EMAIL and "@" in text:
                 is_valid = names.parse_mailbox(text) is not None
             else:
-                is_valid = names.is_domain_constraint(text) and not (tag == URI and names.parse_ip(text))
+                is_uri_with_ip = tag == URI and names.parse_ip(text) is not None
+                is_valid = names.is_domain_constraint(text) and not is_uri_with_ip
             if not is_valid:
                 raise Malformed(f'x509: failed to parse name constraint "{text:.200}"')
             subtrees.texts.setdefault(tag, []).append(text)
@@ -229,7 +231,8 @@ def _distribution_points(parsed: Extensions, value: DerReader) -> None:
     while entries:
         point = entries.enter()
         if point.is_at(CONSTRUCTED):
-            full_name = point.enter(CONSTRUCTED).enter(CONSTRUCTED)
+            point_name = point.enter(CONSTRUCTED)
+            full_name = point_name.enter(CONSTRUCTED)
             while full_name.is_at(URI):
                 full_name.read(URI)
 

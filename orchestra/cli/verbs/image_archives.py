@@ -32,7 +32,7 @@ async def _save(session: Session) -> int:
     names = list(dict.fromkeys(map(parse_reference, session.arguments)))
     platforms = parse_platforms(session.options.platform)
     path = Path(session.options.output)
-    async with open_registry_access(session, session.warn) as registries:
+    async with open_registry_access(session, print_progress=session.warn) as registries:
         # `file_to_replace` resolves symbolic links, and refuses a device, a pipe or a socket.
         with _open_replacement(file_to_replace(path)) as file:
             images = []
@@ -77,12 +77,12 @@ def _open_replacement(path: Path) -> Iterator[IO[bytes]]:
 
 
 async def _load(session: Session) -> int:
-    """Pushes the images of an archive to the masters' registry, except those that have no name in it."""
+    """Pushes the images of an archive to the masters' registry. Images without a name are skipped."""
     file_name = session.single_argument("file")
     from orchestra.cli.images.registry_access import name_in_masters_registry, open_registry_access
     from orchestra.images.building.archives import read_archive
 
-    async with open_registry_access(session, session.warn) as registries:
+    async with open_registry_access(session, print_progress=session.warn) as registries:
         found = await read_archive(
             Path(STANDARD_INPUT_PATH if file_name == "-" else file_name), registries.workspace
         )
@@ -93,13 +93,13 @@ async def _load(session: Session) -> int:
             session.warn(
                 f"warning: left out, since they have no name: {len(found) - len(named)} of the images"
             )
-        for archive_name, image in named:
+        for original_name, image in named:
+            digest = image.descriptor.digest if original_name.digest else ""
             # A node pulls quay.io/team/web from quay.io, and never from the masters. So the image is stored
             # under a name without a host: quay-io/team/web, or nginx for docker.io/library/nginx.
-            digest = image.descriptor.digest if archive_name.digest else ""
-            name = name_in_masters_registry(archive_name)._replace(digest=digest)
-            transfer_summary = await registries.send(image, name)
-            session.print_line(f"{archive_name} loaded: {transfer_summary}; in manifests write image: {name}")
+            name = name_in_masters_registry(original_name)._replace(digest=digest)
+            summary = await registries.send(image, name)
+            session.print_line(f"{original_name} loaded: {summary}; in manifests write image: {name}")
     return 0
 
 

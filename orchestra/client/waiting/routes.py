@@ -75,15 +75,15 @@ async def wait_for_route(
         port = port_of(ingress, has_tls=route.has_tls)
         status = 0
         why_not = ""
-        may_change = True
+        should_retry = True
         if addresses:
-            status, why_not, may_change = await _request(address or addresses[0], port, route)
+            status, why_not, should_retry = await _request(address or addresses[0], port, route)
         if status == 404:
-            may_change = now() < began + _ROUTE_LOAD_SECONDS
+            should_retry = now() < began + _ROUTE_LOAD_SECONDS
         # Orchestra issues certificates for Ingresses. If the Ingress reports that this has failed, give up.
         if why_not == NO_CERTIFICATE and failed_certificate(ingress, route.host):
-            may_change = False
-        if not may_change or now() >= began + seconds:
+            should_retry = False
+        if not should_retry or now() >= began + seconds:
             break
         await asyncio.sleep(backoff.next_ms() / 1000)
     if not addresses:
@@ -101,7 +101,7 @@ async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[st
     # The ingress controller records a Served Event when all problems are gone, so older warnings are skipped.
     current = unresolved_warnings(events.items, recovery_reason="Served")
     warnings = {each.reason: each.message for each in current}
-    # NotServed means that no node accepts HTTP, or none accepts HTTPS. That warning hides the others.
+    # NotServed means that no node accepts HTTP, or none accepts HTTPS. If present, only it is returned.
     return [warnings["NotServed"]] if "NotServed" in warnings else list(warnings.values())
 
 
@@ -146,6 +146,7 @@ async def _request(address: str, port: int, route: IngressRoute) -> tuple[int, s
         return 0, "the connection has ended without an answer", True
     finally:
         writer.close()
+    # An answer that is not HTTP is reported like the proxy's 502.
     status = int(found[1]) if found else 502
     problem = f"{_PROXY_ERRORS[status]} ({status})" if status in _PROXY_ERRORS else ""
     return status, problem, status in (404, 503)

@@ -1,4 +1,4 @@
-"""Computes the object that a create, an update or a binding stores.
+"""Computes the object that a create, an update or a pod's binding to a node stores.
 
 The storage layer for API objects (`orchestra.store.objects`) calls these functions. A create runs
 `defaults.set_defaults`, `prepare_create` and `validation.validate_create`. An update runs `set_defaults`,
@@ -220,8 +220,8 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SCALE_TO_ZERO_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        # Orchestra can scale an idle workload to zero, and then gives it the annotation ASLEEP. If the update
-        # sets the replicas, this removes the annotation. If it changes the template, this also scales up.
+        # Orchestra can scale an idle workload to zero, and then gives it the annotation ASLEEP. An update
+        # that sets the replicas ends that sleep. So does a new pod template, which restores the replicas.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
         update_sleep_state(updated, old)

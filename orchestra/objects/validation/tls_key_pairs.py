@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from orchestra.base.lazy_patterns import lazy_pattern
 
-# A line that begins or ends a PEM block. The groups are BEGIN or END, and the block's type. `lazy_pattern`
-# is like `re.compile`, but compiles at the first use.
+# A line that begins or ends a PEM block. The groups are BEGIN or END, and the block's type: printable ASCII
+# without "-". `lazy_pattern` is like `re.compile`, but compiles at the first use.
 _BOUNDARY = lazy_pattern(r"(?m)^-----(BEGIN|END) ([ -,.-~]{0,100})-----[ \t\r]*$")
 _PRIVATE_KEY = "PRIVATE KEY"
 _TYPES_SHOWN_MAX = 10

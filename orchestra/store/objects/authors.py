@@ -30,9 +30,9 @@ class Author:
     groups: tuple[str, ...] = (_AUTHENTICATED,)
     uid: str = ""
     extra: Mapping[str, Sequence[str]] | None = None
-    # `annotate(key, value, quoted)` adds an annotation to the request's audit event. If `value` may contain
-    # data from an object, such as a Secret, `quoted` is that object's kind, and otherwise None. To avoid a
-    # leak, such an annotation is added only if the audit log also records the bodies of objects of that kind.
+    # `annotate(key, value, quoted)` adds an annotation to the request's audit event. `quoted` is the kind of
+    # the object that `value` may quote from, such as Secret, or None. To avoid a leak, an annotation that
+    # quotes an object is added only if the audit log also records the bodies of objects of that kind.
     annotate: Callable[[str, str, Kind | None], None] = _discard_annotation
     # Returns the time until the caller's deadline, or None if the caller has no deadline.
     seconds_left: Callable[[], float | None] = lambda: None
@@ -42,7 +42,8 @@ class Author:
     # subresource. A controller sets it for a write that Kubernetes' controller makes through a subresource.
     subresource: str = ""
     # If set, the total time for all webhooks of one write. A webhook that fails is then ignored, regardless
-    # of its failurePolicy. It is set for the writes that register a node.
+    # of its failurePolicy. It is set while a node registers, because a webhook's pod may run on that very
+    # node and be unreachable until then.
     webhook_budget_seconds: float | None = None
     # The store wraps each wait for a webhook in `with author.waiting():`. This tells a controller that one of
     # its workers is blocked, so that it can start an extra worker.

@@ -85,7 +85,7 @@ def decode_header(data: bytes) -> FileHeader | None:
 
 
 def encode_records(first_index: int, records: Sequence[tuple[int, bytes]]) -> bytes:
-    """Encodes records (type, payload) with consecutive indices, to be written and synced as one batch."""
+    """Encodes records (type, payload) with consecutive indexes, to be written and synced as one batch."""
     parts: list[bytes] = []
     for index, (type_, payload) in enumerate(records, first_index):
         head = _HEAD.pack(len(payload), crc32c(payload), type_, index, first_index)
@@ -136,7 +136,7 @@ class RecordReader:
                 raise StopIteration
             self.fault = ReadFault(offset, result, self._is_torn(offset))
             raise StopIteration
-        record, _ = result
+        record, _batch = result
         self.offset = offset + RECORD_OVERHEAD_BYTES + len(record.payload)
         self._next_index = record.index + 1
         return record
@@ -207,8 +207,9 @@ class RecordReader:
             return False
         head = data[offset : offset + HEAD_BYTES]
         length_min = int.from_bytes(head[: _LENGTH.size], "little")
-        written_bytes = len(data.rstrip(b"\0")) - offset
-        lengths = range(length_min, min(length_min + (1 << 8 * bytes_in_sector), written_bytes))
+        # A payload cannot be longer than the rest of the file, without the preallocated zeros.
+        bytes_left = len(data.rstrip(b"\0")) - offset
+        lengths = range(length_min, min(length_min + (1 << 8 * bytes_in_sector), bytes_left))
         return any(bytes_after_head(_LENGTH.pack(length) + head[_LENGTH.size :]) for length in lengths)
 
     def _was_synced(self, offset: int) -> bool:

@@ -4,15 +4,16 @@ A frontend is an address, protocol and port that clients connect to, and its tar
 `kernel_services.py` passes frontends to a `Ruleset`, and runs the resulting commands. This module does no
 I/O.
 
-`base_rules.py` declares the fixed chains, sets and maps, and explains them. For each frontend, this module
-adds:
+A node has one nftables table for each IP version. `base_rules.py` declares the chains, sets and maps that
+always exist, and explains them. For each frontend, this module adds:
 
 - an element of the verdict map `services`, which names the chain that serves the frontend;
 - an element for each endpoint in a map such as `tcp_endpoints`. The endpoints have indexes from 0 without a
   gap, so when an endpoint leaves, the last endpoint takes its index;
-- a chain such as `tcp_one_of_3`, which picks a random index, unless another frontend has already added it;
+- a chain such as `tcp_one_of_3`, which picks a random index. Frontends with the same protocol and number of
+  endpoints share it;
 - with session affinity or loadBalancerSourceRanges, a dedicated chain `service_HASH` that applies these, and
-  then continues with the shared chain;
+  then continues with that shared chain;
 - with session affinity, a set `clients_HASH` of client addresses for each endpoint.
 
 With externalTrafficPolicy Local, a frontend has a twin with `from_outside` set, for clients outside the
@@ -161,10 +162,11 @@ class Ruleset:
                 self._install_winner(frontend)
 
     def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
-        """Returns the owner that gets a frontend: the candidate with the lowest rank, then lowest name.
+        """Returns the owner that gets a frontend: the one whose target has the lowest `rank`.
 
         `Rank` is an IntEnum for the kind of address. If one Service claims an address and port as its
-        external IP, for example, it loses to the Service whose cluster IP that is.
+        external IP, for example, it loses to the Service whose cluster IP that is. Ties are broken by the
+        owners' namespaces and names.
         """
         candidates = self._candidates.get(frontend, {})
         return min(candidates, key=lambda owner: (candidates[owner].rank, owner), default=None)
@@ -246,8 +248,8 @@ class Ruleset:
             return {("host_ports", protocol_and_port): values[0]}
         key = f"{frontend.ip} . {protocol_and_port}"
         if target.rank is Rank.MASTER:
-            # This frontend is one of the cluster's API servers, and gets no NAT. Pods' packets to 127.0.0.0/8
-            # are normally dropped. The set `masters` lets them through to an API server on such an address.
+            # This frontend is a master, one of the cluster's API servers, and gets no NAT. Pods' packets to
+            # 127.0.0.0/8 are normally dropped. The set `masters` lets them reach a master on such an address.
             return {("services", key): " : accept", ("masters", key): ""}
         if target.rank is Rank.EXEMPT:
             # Other addresses that get no NAT, such as the cluster IP of a Service that the label
@@ -268,11 +270,11 @@ class Ruleset:
         elements[f"{_outside_prefix(frontend)}services", key] = f" : goto {chain}"
         service_cidrs = (cidr for family in self.layout.families for cidr in family.service_cidrs)
         if not frontend.from_outside and not any(frontend.ip in cidr for cidr in service_cidrs):
-            # `exposed` has frontends such as node ports. The rules apply SNAT to their outside clients if the
-            # endpoint is on another machine.
+            # The set `exposed` has node ports, external IPs and load balancer IPs. The rules apply SNAT to
+            # their outside clients if the endpoint is on another machine.
             elements["exposed", key] = ""
         if target.scales_to_zero and not frontend.from_outside:
-            # Traffic resets this element's timeout, so its remaining time shows how long it has been idle.
+            # Traffic resets this element's timeout, so the time left shows how long the frontend was idle.
             elements[USED_SET, key] = ""
         return elements
 

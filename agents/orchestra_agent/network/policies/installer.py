@@ -49,9 +49,9 @@ class TableInstaller:
         has_isolated_pods = self.model.isolates
         return has_isolated_pods and any(map(_may_forbid, changes))
 
-    def end_flows(self, suspects: Iterable[ConntrackEntry]) -> None:
+    def end_flows(self, connections: Iterable[ConntrackEntry]) -> None:
         """Ends those of these connections that the table forbids, by deleting their conntrack entries."""
-        flows.end_forbidden(self.layout, self.model, self._sets, self.name, suspects)
+        flows.end_forbidden(self.layout, self.model, self._sets, self.name, connections)
 
     def take_drops(self) -> list[tuple[str, drops.Drop, int]]:
         """Returns the drops since the last call, as (the pod's network device, drop, number of packets)."""
@@ -79,5 +79,6 @@ def delete_tables(sets: SetsConnection, layout: NetworkLayout, keep: Collection[
     sets.delete_tables(name for name in nftables.policy_tables(layout.names) if name not in keep)
 
 
-# Opens the netlink connection to nftables, in the network namespace of the node's pod network.
+# Opens a SetsConnection in the network namespace that has the node's pod network. For an agent that does not
+# run as root, that is not the agent's own namespace.
 connect = netns.in_pod_network(SetsConnection)

@@ -6,7 +6,7 @@ because each write causes a netlink notification, and so another call. All funct
 The `NetworkLayout` has the node's own IP `address`, the `names` of its network devices, and in `families` its
 pod CIDR (`node_cidr`) for each IP family. There are three kinds of device:
 
-- The gateway device carries no traffic between pods. It holds two addresses of each pod CIDR: the pods'
+- The gateway device is a bridge without ports. It exists to hold two addresses of each pod CIDR: the pods'
   default `gateway`, and the `proxy_address`, which is the source IP of the node's Ingress proxy.
 - The tunnel device is the VXLAN device to other nodes.
 - A pod's device is the host end of its veth pair. Its name is derived from the pod number: 5 for the pod with
@@ -81,20 +81,20 @@ def _damaged_pod_links(
     snapshot: KernelSnapshot, layout: NetworkLayout, pod_numbers: Iterable[int]
 ) -> Iterator[tuple[Link, int]]:
     """Yields each pod's device that is down or has a wrong route, neighbour or MAC, with its pod number."""
-    primary = layout.families[0]
+    first_family = layout.families[0]
     routes = {
         (route.to.network_address, route.link) for route in snapshot.routes if route.table == MAIN_TABLE
     }
     for number in pod_numbers:
         if (link := snapshot.links.get(layout.names.pod_device(number))) is None:
             continue
-        pod_mac = mac_of(primary.node_cidr[number])
+        pod_mac = mac_of(first_family.node_cidr[number])
         is_routed = all(
             (ip, link.ifindex) in routes and Neighbour(link.ifindex, ip, pod_mac) in snapshot.neighbours
             for ip in (family.node_cidr[number] for family in layout.families)
         )
-        # The host ends of all pods have the same MAC, which is derived from the first family's gateway.
-        if not (is_routed and link.is_up and link.mac == mac_of(primary.gateway)):
+        # The host ends of all pods have the same MAC.
+        if not (is_routed and link.is_up and link.mac == mac_of(first_family.gateway)):
             yield link, number
 
 

@@ -41,8 +41,7 @@ def exceeded_limit_message(
 ) -> str | None:
     """Returns the eviction message if the pod exceeds a limit, and otherwise None.
 
-    The arguments are the disk usage in bytes: of each volume and each container by name, and of the whole
-    pod.
+    `volumes` and `containers` have the disk usage in bytes by name, and `total` is that of the whole pod.
     """
     for name, limit in volume_limits(pod).items():
         if 0 < limit < volumes.get(name, 0):

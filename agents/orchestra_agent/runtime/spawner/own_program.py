@@ -1,8 +1,8 @@
 """Makes the spawner, the process that starts containers, run from a read-only mount of its interpreter.
 
-Until its exec, a container's process is a copy of the spawner, so an image can make it run /proc/self/exe,
-which is the node's Python. Through that link, root in the container could then change the file's mode, owner
-or content. Source: CVE-2019-5736.
+Until its exec, a container's process is a copy of the spawner, so its /proc/self/exe is the node's Python. An
+image can make the process run that file, for example with the entrypoint `#!/proc/self/exe`. Through that
+link, root in the container could then change the file's mode, owner or content. Source: CVE-2019-5736.
 """
 
 # Do not move or rename this module or `protect_at_start`. A node agent of Orchestra 0.5.0 may still be

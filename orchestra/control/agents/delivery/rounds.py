@@ -9,9 +9,9 @@ which fetches the chunks that its agent lacks.
 The table's *position* identifies its state after a seal. It has the `number` of seals so far, the store
 revision up to which the table is complete, and the `drain_version` (see `Rounds`) at that time.
 
-The table also remembers deleted objects, so that a reconnecting agent can get only what has changed. An
-informer's LIST does not show earlier deletions, so `table.record_list(revision)` records that the table knows
-only the deletions after that revision. An agent whose state is older may need all objects again.
+The table also remembers deleted objects, so that a reconnecting agent can get only what has changed. But an
+informer's LIST does not show what was deleted before it. So `table.record_list(revision)` is called with the
+revision of each LIST, and an agent whose state is older than that may need all objects again.
 
 In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
 changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
@@ -37,7 +37,7 @@ BURST_FACTOR: Final = 4
 # How many outboxes of a large cluster are woken in one event loop iteration. The limit covers all calls of
 # `wake`: those of a round, and those for an update that concerns only one agent.
 _WAKES_MAX: Final = 64
-# A change waits for the rest of the current round, and then for its own. A third round is a safety margin.
+# A change waits for the current round to end, and is sent in the next. A third round is a safety margin.
 _ROUNDS_TO_ARRIVE: Final = 3
 # While no agent is connected, the table is sealed after this many changes. Only a seal makes it forget the
 # oldest removed objects, so they would otherwise pile up without limit.
@@ -91,8 +91,8 @@ class Rounds:
         """Records an object's new state, and returns whether it is a change.
 
         `update` is the encoded message for the agents, and `revision` the store revision of the change.
-        `precedes` is a namespace, or "" for all. If a pod of that namespace is sent to an agent before the
-        next round, this change is sent to it first. So a new pod's node knows the Services of its namespace.
+        `precedes` names the namespace ("" for all) whose pods must not reach an agent before this change. For
+        example, a new pod's node must already know the Services of the pod's namespace.
         """
         return self._change(key, SharedEntry(update, revision), precedes)
 
@@ -159,11 +159,11 @@ class Rounds:
         self._awaited_number = self.table.next_position_number()
 
     def _agent_seconds(self) -> float:
-        is_awaited = (
+        has_urgent_change = (
             self._last_round_position.number < self._awaited_number
             or self._last_round_position.drain_version != self._drain_version()
         )
-        return AGENT_SECONDS * (BURST_FACTOR if not is_awaited and self.is_burst() else 1)
+        return AGENT_SECONDS * (BURST_FACTOR if not has_urgent_change and self.is_burst() else 1)
 
     def refresh(self) -> None:
         """Seals the changes so far, unless they have to wait for the end of a round."""

@@ -2,7 +2,7 @@
 
 A HorizontalPodAutoscaler *follows* the pods whose usage it needs, by registering them in `PodLoads`.
 `LoadFeed` sends each agent the list of followed pods on its node, queries their loads periodically, and
-stores the reports in `PodLoads`. `hub.AgentHub`, which serves the connections of all agents, owns it.
+stores the reports in `PodLoads`. The feed belongs to `hub.AgentHub`, which serves all agents' connections.
 
 A *session* is the gRPC stream of one agent, and its `outbox` is the queue of the messages to send to it.
 """
@@ -22,7 +22,7 @@ GATHER_SECONDS: Final = 0.1
 # The interval between queries, which is that of Kubernetes' metrics-server.
 POLL_SECONDS: Final = 15
 # The pause between the queries to two nodes. It is short, so that all pods are measured at about one time.
-NODE_SECONDS: Final = 0.001
+PAUSE_BETWEEN_NODES_SECONDS: Final = 0.001
 # Agents of the old release 0.4.0 accept no list of followed pods, so `_poll` asks them for all pods' usage.
 # Their first answer is only a baseline, so the second query follows after this time instead of POLL_SECONDS.
 FIRST_POLL_SECONDS: Final = 5
@@ -35,7 +35,7 @@ class LoadFeed:
         self._loads = loads
         self._sessions = sessions
         self._queries = queries
-        # By node: the task that is about to send its list of followed pods, or that polls its older agent.
+        # By node: the task that is about to send its list of followed pods, or that polls its 0.4.0 agent.
         self._tasks: dict[str, asyncio.Task[None]] = {}
         # By node: the sessions whose last list of followed pods was not empty.
         self._following: dict[str, AgentSession] = {}
@@ -98,7 +98,7 @@ class LoadFeed:
             await asyncio.sleep(began + POLL_SECONDS - loop.time())
             began = loop.time()
             for number, session in enumerate(list(self._following.values())):
-                await asyncio.sleep(began + number * NODE_SECONDS - loop.time())
+                await asyncio.sleep(began + number * PAUSE_BETWEEN_NODES_SECONDS - loop.time())
                 session.outbox.send(query)
 
     async def _poll(self, session: AgentSession) -> None:
@@ -118,6 +118,8 @@ class LoadFeed:
                 containers = {uid: [each.name for each in pod.containers] for uid, pod in pods.items()}
                 report = agent.LoadReport()
                 for uid in sorted(self._loads.followed_on(session.node)):
+                    # `window_ms` is the period over which the CPU usage is averaged. An entry without
+                    # containers means that the pod has no valid measurement.
                     usage = report.pods.add(uid=uid, window_ms=pause_s * 1000)
                     if uid in containers and containers[uid] == previous_containers.get(uid):
                         usage.containers.extend(pods[uid].containers)

@@ -5,6 +5,8 @@ CRD finalizer. Every master (API server) serves a custom kind once the definitio
 `context.objects` is the store of API objects. Its `mutate` reads an object, applies a function to it, and
 writes it back. Definitions are cluster-scoped, so their namespace argument is "".
 
+When a reconciler starts, the controller framework waits for its `informers` to sync, and queues `all_keys()`.
+
 A definition's *names* are those in its `spec.names`: the plural, singular, short names, kind and list kind. A
 *name key* is a string such as `example.com/kind/Widget` that identifies one of these within an API group.
 Only one definition may hold each.
@@ -36,7 +38,7 @@ from orchestra.store.objects.authors import EXEMPT, writing_as
 
 # The index of definitions by the name keys that they hold.
 _BY_NAME_KEY: Final = "name"
-# The index, by API group, of the definitions whose names were refused.
+# The index, by API group, of the definitions that were refused a name because another definition holds it.
 _BY_CONFLICT: Final = "conflict"
 # A deleted definition waits at most this long for the garbage collector to handle the dependents of its
 # custom objects. The collector looks up a dependent's owner first, which it cannot do without the definition.
@@ -132,9 +134,9 @@ class DefinitionsReconciler:
 class CleanupReconciler:
     """Deletes the custom objects of a deleted definition, and then removes the definition's finalizer.
 
-    No new custom object can appear meanwhile. A master refuses to create one if its cached definition is
-    being deleted. If it has not seen the deletion yet, the create still fails: the store commits it only if
-    the stored definition is the same as the cached one.
+    No new custom object can appear meanwhile. A master refuses to create one if its cache shows that the
+    definition is being deleted. If the cache lags, the create still fails: the store commits it only if the
+    stored definition is the same as the cached one.
 
     `is_collecting` returns whether the garbage collector still has to handle dependents whose owners are of a
     given kind.
@@ -185,8 +187,8 @@ class CleanupReconciler:
         kind = self._objects.defined.kind_of(definition)
         if kind is not None:
             if await self._has_objects(kind) and not await self._delete_objects(definition, kind):
-                # The removal of an object normally queues the definition. The timer is a fallback, in case
-                # the kind's informer misses the removal.
+                # The removal of an object normally queues the definition, and `cooldown_ns` spaces those
+                # reconciles out. The timer is a fallback, in case the kind's informer misses a removal.
                 return ReconcileResult(requeue_after_ns=_RECHECK_NS, cooldown_ns=_COOLDOWN_NS)
             now_ns = self._clock.monotonic_ns()
             empty_for_ns = now_ns - self._empty_since_ns.setdefault(key, now_ns)

@@ -1,9 +1,9 @@
 """Indexes Ingresses and Gateways by the TLS Secrets that they request, and decides who owns each host name.
 
-Orchestra obtains TLS certificates itself, as cert-manager does for Kubernetes. Only one namespace, the host's
-owner, gets a certificate for a host. That is the first namespace to name (list) the host in an Ingress, a
-Gateway or a route, for as long as it keeps naming it. `controllers.py` fills the index, and `issuer.py` and
-`status.py` read it.
+Orchestra obtains TLS certificates itself, as cert-manager does for Kubernetes. An Ingress, a Gateway or a
+route (an HTTPRoute or a GRPCRoute) *names* the hosts in its spec. The first namespace to name a host is its
+owner, for as long as it keeps naming it, and only the owner gets a certificate for the host.
+`controllers.py` fills the index, and `issuer.py` and `status.py` read it.
 
 The owners are persisted by `acme_state.py`, so that they survive a restart of the controllers. The parameter
 `owners` has the stored records, under keys such as "a.example.com" or, for a wildcard,
@@ -83,7 +83,7 @@ class RequesterIndex:
         self._objects_by_host: dict[str, dict[RequesterRef, _Since]] = {}
         # The hosts of `_objects_by_host`, by the wildcard that covers them.
         self._hosts_by_wildcard: dict[str, set[str]] = {}
-        self._numbers = itertools.count()
+        self._tie_breakers = itertools.count()
 
     def put(self, ref: RequesterRef, requester: Requester | None, now: int) -> None:
         """Adds or updates an object, or with None removes it."""
@@ -99,7 +99,7 @@ class RequesterIndex:
                 for name in new.secrets:
                     self.retry_requested((ref.namespace, name))
             # A host that is added to an existing object counts from now, not from the object's creation.
-            since = (now if before else metadata.creationTimestamp.seconds, next(self._numbers))
+            since = (now if before else metadata.creationTimestamp.seconds, next(self._tie_breakers))
             for host in new.named_hosts - old.named_hosts:
                 self._objects_by_host.setdefault(host, {})[ref] = since
                 self._hosts_by_wildcard.setdefault(parent_wildcard(host), set()).add(host)
@@ -144,9 +144,9 @@ class RequesterIndex:
     def _namespaces_naming(self, host: str, asking_namespace: str) -> Iterator[tuple[_Since, str]]:
         """Yields (since when, namespace) for each object that names a host.
 
-        A route (an HTTPRoute or a GRPCRoute) counts for the namespace of its Gateway. The routes in
-        `asking_namespace`, which wants a certificate for the host, are skipped. Otherwise, if namespace A
-        attached its own route to a Gateway in namespace B, B could become the owner, and A would be refused.
+        A route counts for the namespace of its Gateway. The routes in `asking_namespace`, which wants a
+        certificate for the host, are skipped. Otherwise, if namespace A attached its own route to a Gateway
+        in namespace B, B could become the owner, and A would be refused.
         """
         for ref, since in self._objects_by_host.get(host, {}).items():
             yield since, ref.namespace
@@ -157,15 +157,14 @@ class RequesterIndex:
             if is_gateway_route and source.split("/")[1] != asking_namespace:
                 yield (created, 0), listener.partition("/")[0]
 
-    def _is_named_by(self, host: str, owner: str, namespace: str) -> bool:
-        return any(each == owner for _, each in self._namespaces_naming(host, namespace))
+    def _is_named_by(self, host: str, owner: str, asking_namespace: str) -> bool:
+        return any(each == owner for _, each in self._namespaces_naming(host, asking_namespace))
 
-    def _recorded_owner(self, key: str, namespace: str, owners: Records) -> str:
+    def _recorded_owner(self, key: str, asking_namespace: str, owners: Records) -> str:
         """Returns the namespace in an owner's record, or "" if it no longer names the record's host."""
         owner = owners.get(key, EMPTY_RECORD).text
-        return (
-            owner if owner and self._is_named_by(key.removeprefix(_WILDCARD_PREFIX), owner, namespace) else ""
-        )
+        host = key.removeprefix(_WILDCARD_PREFIX)
+        return owner if owner and self._is_named_by(host, owner, asking_namespace) else ""
 
     def owner(self, host: str, namespace: str, owners: Records) -> str:
         """Returns the namespace that owns a host, for a certificate request from `namespace`.
@@ -192,26 +191,27 @@ class RequesterIndex:
             # kube-system gets any wildcard. A user who can read its Secrets has the private key of the
             # cluster's CA anyway.
             return namespace
-        below = sorted(
+        # The hosts that the wildcard covers, from Ingresses and Gateways and from the routing rules.
+        covered = sorted(
             {*self._hosts_by_wildcard.get(wildcard, ()), *self._table.hosts_below(wildcard)} - {wildcard}
         )
         owner = self._recorded_owner(_WILDCARD_PREFIX + wildcard, namespace, owners)
         if owner:
-            competitors = (self._recorded_owner(host, namespace, owners) for host in below)
+            competitors = (self._recorded_owner(host, namespace, owners) for host in covered)
         else:
             owner = min(self._namespaces_naming(wildcard, namespace))[1]
-            competitors = (each for host in below for _, each in self._namespaces_naming(host, namespace))
+            competitors = (each for host in covered for _, each in self._namespaces_naming(host, namespace))
         return next((each for each in competitors if each not in ("", namespace)), owner)
 
     def owner_changes(
-        self, namespace: str, found: Mapping[str, str], issued: Set[str], owners: Records, now: int
+        self, namespace: str, owner_by_host: Mapping[str, str], issued: Set[str], owners: Records, now: int
     ) -> RecordChanges:
         """Returns the changes that record new owners. In the result, None deletes a record.
 
         If there is a new owner, it also deletes the records of the hosts that no Ingress or Gateway names.
-        found: the owner of each host. issued: the hosts for which `namespace` gets a certificate.
+        `issued` has the hosts for which `namespace` gets a certificate.
         """
-        wanted = {host: owner for host, owner in found.items() if not host.startswith("*.")}
+        wanted = {host: owner for host, owner in owner_by_host.items() if not host.startswith("*.")}
         if namespace != SYSTEM_NAMESPACE:
             wanted |= {_WILDCARD_PREFIX + host: namespace for host in issued if host.startswith("*.")}
         changes: RecordChanges = {

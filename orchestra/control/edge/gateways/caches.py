@@ -52,7 +52,8 @@ async def run_with_caches(
                 None, (objects.kinds.in_group(GROUP, each) for each in kinds)
             )
             caches = {kind.kind: Informer(objects, kind, trim=_trim) for kind in defined}
-            # The supervisor restarts a task that crashes, and cancels all tasks at the end of the block.
+            # The supervisor restarts a task that crashes, after a delay with jitter from `rng`. It cancels
+            # all tasks at the end of the block.
             async with Supervisor("gateways", rng=objects.rng) as tasks:
                 for kind, cache in caches.items():
                     tasks.start(f"informer/{kind}", cache.run)

@@ -31,7 +31,7 @@ _NODES_PER_SECOND: Final = 17
 _READINGS_MAX: Final = 2000
 # The time until the first round. The time between rounds then doubles up to `interval_seconds`. It starts
 # short so that a new cluster soon has plots.
-_FIRST_SECONDS: Final = 5.0
+_FIRST_PAUSE_SECONDS: Final = 5.0
 
 
 class UsageSampler:
@@ -48,8 +48,8 @@ class UsageSampler:
     async def run(self) -> None:
         """Samples until it is cancelled."""
         loop = asyncio.get_running_loop()
-        began = asyncio.get_running_loop().time()
-        pause = _FIRST_SECONDS
+        began = loop.time()
+        pause = _FIRST_PAUSE_SECONDS
         while True:
             pause = min(pause, self._interval_seconds)
             await asyncio.sleep(began + pause - loop.time())
@@ -74,7 +74,7 @@ class UsageSampler:
             await yield_if_due()
             self._history.series.add(subject, pack(total._replace(time=now)))
         self._sums = {}
-        # This records that no more samples up to `now` will be added, and drops the expired ones.
+        # This records that all samples up to `now` have been added, and drops history that is too old.
         self._history.end_round(now)
 
     def _now(self) -> int:

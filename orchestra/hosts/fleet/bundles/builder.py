@@ -108,12 +108,13 @@ class BundleBuilder:
 
     async def _build(self, platform: HostPlatform, has_python: bool) -> Bundle:
         source = await self._get_source()
+        orchestra_version = source.version
         with self._workspace() as workspace:
             # If the host has its own Python, `for_host` replaces the "" with its path.
-            python = "" if has_python else await pythons.python_for(platform, source.version, workspace)
+            python = "" if has_python else await pythons.python_for(platform, orchestra_version, workspace)
             libraries = await wheels.pack_libraries(source, platform, workspace)
             # The archive of Orchestra's code includes .pyc files if the host's Python has the same minor
-            # version as this process, which compiles them. Only then does the archive depend on that version.
+            # version as this process, which compiles them. Only then is that version part of the cache key.
             with_bytecode = platform.runs_local_bytecode
             cache_key = (source.release, platform.python if with_bytecode else False)
             code = workspace.cache_path(kind="releases", key=cache_key)

@@ -16,6 +16,7 @@ from orchestra.objects.syntax.tree import DEPTH_MAX
 from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
 from orchestra.objects.validation.violations import FieldErrors
 
+# The values that the field `reason` of a rule in x-kubernetes-validations may have.
 _REASONS: Final = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired")
 _UNSUPPORTED: Final = frozenset(
     ("id", "$schema", "$ref", "additionalItems", "patternProperties", "definitions", "dependencies")
@@ -66,6 +67,7 @@ def _check_type(errors: FieldErrors, schema: Props, path: str) -> None:
 
 
 def _check_unique_items(errors: FieldErrors, schema: Props, path: str) -> None:
+    # This is called only for true, since the protobuf field counts as unset if it is false.
     detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
     errors.forbidden(f"{path}.uniqueItems", detail)
 
@@ -93,8 +95,7 @@ def _check_preserve_unknown_fields(errors: FieldErrors, schema: Props, path: str
 def require_value(errors: FieldErrors, path: str, value: str, wanted: str, condition: str) -> bool:
     """Reports an error unless a keyword has the value that another keyword requires. Returns whether it has.
 
-    condition: completes the message "must be WANTED if CONDITION", as in "x-kubernetes-map-type is
-    specified".
+    `condition` completes the error message. An example is "x-kubernetes-map-type is specified".
     """
     if not value:
         errors.required(path, f"must be {wanted} if {condition}")

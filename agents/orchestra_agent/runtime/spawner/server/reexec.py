@@ -24,21 +24,22 @@ IGNORED_SIGNALS = (
 )  # fmt: skip
 # The timeout for the trial run of the new version.
 _REHEARSAL_S = 20.0
-_CHUNK = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 def reexec(program: list[str], state: str, excluded_fds: set[int]) -> None:
-    """Executes `program`, another version's command line, in this process. This function never returns.
+    """Replaces this process's program with `program`, the command line of another version.
 
     A child process first checks that the other version can read the state. The other version inherits all
-    open file descriptors except `excluded_fds`.
+    open file descriptors except `excluded_fds`. On success, this function does not return.
+
     Raises: OSError with the reason, and the old version then keeps running.
     """
     state_fd = syscalls.memfd_create("orchestra-spawner-state")
     try:
         data = memoryview(state.encode())
         while data:
-            data = data[os.write(state_fd, data[:_CHUNK]) :]
+            data = data[os.write(state_fd, data[:_CHUNK_BYTES]) :]
         inherited = [fd for fd in open_descriptors() if fd not in excluded_fds]
         _rehearse([*program, "rehearse", str(state_fd)], inherited)
         for fd in inherited:
@@ -92,6 +93,6 @@ def read_state(fd: int) -> str:
     """Returns the state that the previous version has written to this file descriptor."""
     os.lseek(fd, 0, os.SEEK_SET)
     pieces = []
-    while piece := os.read(fd, _CHUNK):
+    while piece := os.read(fd, _CHUNK_BYTES):
         pieces.append(piece)
     return b"".join(pieces).decode()
