@@ -52,10 +52,10 @@ _IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 # The start of the range that RFC 2544 sets aside for benchmarks.
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
 _CALL_TIMEOUT_SECONDS = 3.0
-# The conditions of a healthy node, except for the pod network's, which requires a pod CIDR. The second line
-# has Orchestra's own: the node isolates its pods, and enforces resource limits and NetworkPolicies.
+# The conditions of a healthy node, except for the pod network's, which requires a pod CIDR.
 _CONDITIONS = {
     **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), False),
+    # Orchestra's own conditions: the node isolates pods, and enforces resource limits and NetworkPolicies.
     **dict.fromkeys(("PodsIsolated", "LimitsEnforced", POLICIES_ENFORCED), True),
 }
 
@@ -195,7 +195,8 @@ class SimulatedAgent:
 
     async def apply_updates(self, orders: wire.Orders) -> None:
         """Starts or removes pods, and takes the node's own pod CIDR. It ignores all other objects."""
-        # `begin` clears an outdated bookmark, and `end` stores the new one once the whole batch is applied.
+        # If the batch has a new bookmark, `begin` clears the old one and `end` stores the new one, because
+        # neither is valid while the batch is half applied.
         self._bookmark.begin(orders)
         for order in orders.orders:
             changed = order.object
@@ -297,7 +298,10 @@ class SimulatedAgent:
         self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
-        """Answers the leader's requests for the pods' usage. Other requests, such as for logs, time out."""
+        """Handles a request that a real agent answers in a separate gRPC call, such as one for logs.
+
+        Only requests for the pods' usage are answered. The others time out.
+        """
         # The level of detail READINGS asks for each pod's CPU and memory usage, for the dashboard's charts.
         is_usage_request = order.measure.detail == metrics.READINGS
         if is_usage_request:
@@ -331,7 +335,7 @@ async def run_agents(
     """Runs agents until cancelled. An agent without a certificate first joins the cluster at `master`."""
     dialling = asyncio.Semaphore(_DIAL_AT_ONCE)
 
-    async def dial(agent: SimulatedAgent) -> None:
+    async def start(agent: SimulatedAgent) -> None:
         async with dialling:
             if agent.tls is None:
                 await agent.join(admin_channel)
@@ -339,6 +343,6 @@ async def run_agents(
             await agent.session.synced.wait()
 
     async with open_channel(master) as admin_channel, asyncio.TaskGroup() as tasks:
-        await asyncio.gather(*(dial(agent) for agent in agents))
+        await asyncio.gather(*(start(agent) for agent in agents))
         if ready is not None:
             ready.set()

@@ -5,8 +5,9 @@ must take little CPU time away from them. So the node agent's real pod state mac
 distinct pod spec. Its result is a prototype, and every pod gets a copy with its own name, addresses and
 timestamps.
 
-That state machine takes inputs from the module `events`, which are not Kubernetes Events, and returns
-`instructions` for the agent. A PodReport is the message in which an agent sends a pod's status to a master.
+The module `events` defines that state machine's inputs, and `instructions` its outputs. "Event" with a
+capital means a Kubernetes Event. A PodReport is the message in which an agent sends a pod's status to a
+master.
 """
 
 import os
@@ -172,6 +173,7 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     recorded = []
     # A plan is the form of a spec that the state machine works with. BackoffPlan has the crash-loop delays.
     machine = PodMachine(plan_of(pod, BackoffPlan()))
+    # `begin` only asks for the pod's sandbox, which the next line reports as opened.
     machine.begin(now)
     pending: list[instructions.Instruction] = machine.step(events.SandboxOpened(), now)
     while pending:

@@ -68,8 +68,8 @@ class _RelayedSession:
         self.is_outdated = False
 
     async def forward_to_leader(self, requests: AsyncIterator[bytes]) -> None:
-        # Errors need no handling here. If the agent's stream breaks, the relay's task is cancelled. If the
-        # leader's stream breaks, the read in `forward_to_agent` fails.
+        # Errors need no handling here. If the agent's stream breaks, the task that runs `relay_session` is
+        # cancelled. If the leader's stream breaks, the read in `forward_to_agent` fails.
         with contextlib.suppress(CallError):
             async for message in requests:
                 await self.call.write(message)
@@ -90,8 +90,8 @@ class _RelayedSession:
         Unless the session is held, it adds the leader's address, which tells the agent that it is relayed.
         """
         message = agent.MasterMessage.FromString(encoded)
-        # Only a Welcome that has `heartbeat_interval_ms` sets the pings. Its `pace` has their interval and
-        # timeout.
+        # `pace` has the interval and the timeout of the keepalive pings. It is ignored unless the Welcome
+        # also has a heartbeat interval.
         if message.welcome.heartbeat_interval_ms:
             agent_connection = self.context.origin()
             agent_connection.keepalive = keepalive_of(message.welcome.pace)
@@ -111,7 +111,7 @@ class AgentRelay:
     def __init__(self, forwarding: Forwarding) -> None:
         self._forwarding = forwarding
         self._connections: list[_LeaderConnection] = []
-        # Used as an ordered set.
+        # The sessions in progress. The dict serves as an ordered set.
         self._sessions: dict[_RelayedSession, None] = {}
         # Set when this master shuts down. It then aborts its calls to the leader, because the leader would
         # take a graceful close to mean that the node has disconnected.

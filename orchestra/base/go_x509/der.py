@@ -23,6 +23,7 @@ SET: Final = 0x31
 # The context-specific tag [n] is one of these plus n.
 PRIMITIVE: Final = 0x80
 CONSTRUCTED: Final = 0xA0
+# A whole encoded NULL: its tag, and the length 0.
 NULL_ELEMENT: Final = b"\x05\x00"
 
 # The groups are year, month, day, hour, minute and second, and then the sign, hours and minutes of the UTC
@@ -145,6 +146,7 @@ class DerReader:
         numbers = []
         number = 0
         for byte in contents:
+            # Each byte holds 7 bits of a number. A first byte of 0x80 would be a leading zero.
             if (number == 0 and byte == 0x80) or number >= 2**24:
                 raise self.malformed()
             number = number << 7 | byte & 0x7F

@@ -20,7 +20,7 @@ from orchestra.objects.volumes.failover_readiness import (
     why_no_last_copy,
 )
 
-# The poll interval doubles from the first value up to the second.
+# The pause between polls starts at twice the first value, and doubles up to the second.
 _POLL_SECONDS: Final = (0.05, 2.0)
 
 
@@ -77,5 +77,5 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
     }
 
 
-# This function's name in an earlier release, kept so that programs which import it still work.
+# The name of `wait_for_last_copies` in an earlier release, kept so that programs which import it still work.
 last_copies = wait_for_last_copies

@@ -23,7 +23,8 @@ class MastersInfo:
     """The leading master's information about all masters."""
 
     own_name: str
-    # Returns the members of the masters' Raft group. The result is empty if they use an external etcd.
+    # Returns the members of the masters' Raft group. The default, `tuple`, returns none, as is right for
+    # masters that use an external etcd.
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
     # None if no backups are scheduled. Otherwise a function that returns the Unix time of the last scheduled
     # backup, or 0 if there has been none.

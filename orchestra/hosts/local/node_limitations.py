@@ -31,8 +31,9 @@ _CONSEQUENCES: Final = {
         "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
-    # The condition POD_NETWORK is True if pods get addresses of their own. Otherwise they share the node's
-    # network, and Orchestra sets $PORT to the port that a container should use for its first containerPort.
+    # The condition POD_NETWORK is True if pods get addresses of their own. A node that cannot provide those
+    # runs all pods in its own network, even without `hostNetwork`. Orchestra then sets $PORT to the port that
+    # a container should use for its first containerPort.
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }
@@ -64,7 +65,8 @@ def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
         # Do not repeat `why_no_ids`, which is already part of _SINGLE_USER_WARNING.
         message = condition.message.removesuffix(f": {why_no_ids}")
         sentences = [message]
-        # The consequence for the pod network holds only if pods use the host's network instead.
+        # POD_NETWORK can also be False on a node whose pods have their own addresses. Its consequence does
+        # not apply then.
         if condition.type != POD_NETWORK or condition.reason == "HostNetwork":
             sentences.append(_CONSEQUENCES[condition.type])
         if "nft is missing" in message and not is_rootless:
@@ -87,8 +89,9 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
             from orchestra_agent.images.layout import ImageStoreLayout
 
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
-        # NOT_ROOT ("the agent does not run as root") is probably left over from Orchestra 0.4.0, since later
-        # releases usually give a more specific reason. Other messages may name a problem that is now fixed.
+        # A message that ends with NOT_ROOT ("the agent does not run as root") was probably written in an
+        # earlier run, by Orchestra 0.4.0: later releases usually give a more specific reason. Any other
+        # message is outdated if the problem that it names is now fixed.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text
 

@@ -24,7 +24,7 @@ _LOGINS_MAX: Final = 5
 
 
 def canonical_host(host: str) -> str:
-    """Returns a registry's host in lower case. The aliases of Docker Hub are replaced by DOCKER_HUB."""
+    """Returns a registry's host in lower case. The aliases of Docker Hub become "docker.io"."""
     return DOCKER_HUB if host.lower() in ("index.docker.io", DOCKER_HUB_SERVER) else host.lower()
 
 

@@ -32,11 +32,12 @@ class MemberHealth:
         self._member = member
         self._ask_hello = ask_hello
         self._own_id = int(member.member_id, 16)
-        # The last check's diagnosis of each silent member. This and the next two are keyed by member id.
+        # By member id: the last check's diagnosis of each silent member.
         self._diagnoses: dict[int, MemberCondition] = {}
-        # The `reason` of the condition at the last check ("" if healthy), and for how many checks in a row.
+        # By member id: the condition's `reason` at the last check ("" if healthy), and how many consecutive
+        # checks have found that reason.
         self._checks: dict[int, tuple[str, int]] = {}
-        # The reason of each member's last event.
+        # By member id: the reason of the last Event, or "" if that reported a recovery.
         self._recorded: dict[int, str] = {}
 
     def conditions(self) -> Mapping[int, MemberCondition]:
@@ -89,14 +90,14 @@ class MemberHealth:
         conditions = {
             address: diagnose_silent_member(info.id, address, answer) for address, answer in answers.items()
         }
-        # An address may be unreachable, or belong to another master by now. So prefer the diagnosis for an
-        # address whose answer has the id of the silent member. Otherwise use that for its first address.
-        own = (
+        # An address may be unreachable, or belong to another master by now. So prefer an address at which the
+        # silent member itself has answered. If there is none, use the first address.
+        from_member_itself = (
             conditions[address]
             for address, answer in answers.items()
             if not isinstance(answer, Exception) and answer.member == info.id
         )
-        return next(own, conditions[info.peer_addresses[0]])
+        return next(from_member_itself, conditions[info.peer_addresses[0]])
 
     def _record(self, recorder: Recorder) -> None:
         """Records an event when a master becomes unhealthy, and when it is healthy again."""

@@ -42,6 +42,7 @@ def _is_date(text: str) -> bool:
 
 def _is_date_time(text: str) -> bool:
     day, _, rest = text.lower().partition("t")
+    # The unescaped dot is as in Kubernetes, which accepts any character before the fraction of a second.
     clock = r"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:.\d++)?(?:z|[+-]\d\d:\d\d)"
     # Kubernetes ignores everything from a second "t" on.
     return _is_date(day) and re.fullmatch(clock, rest.partition("t")[0], re.ASCII) is not None

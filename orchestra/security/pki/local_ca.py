@@ -2,8 +2,9 @@
 
 It is meant for a home network, for example, and is separate from the CA of the Kubernetes API.
 `control/edge/certificates` issues the sites' certificates from it. Users install its root certificate in
-their browsers, so the root has name constraints: clients reject anything that its key signs for a name
-outside its domains, for an IP address, or for a purpose other than a TLS server.
+their browsers, so the root is restricted by name constraints and an extended key usage. Clients reject
+anything that its key signs for a name outside its domains, for an IP address, or for a purpose other than a
+TLS server.
 
 Keys and certificates are PEM. A parameter named `key` is the CA's private key.
 """
@@ -60,6 +61,7 @@ def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
 
     All roots for the same key have the same subject. So when the domains change, a client that has the
     earlier root still accepts new certificates for the earlier domains.
+
     Raises: BadRequest for an invalid key.
     """
     # `base_certificate` starts a builder with the fields that all certificates have, except the issuer.

@@ -5,9 +5,10 @@ own monotonic clock, in a component called the "lessor". When a deadline passes,
 log entry that ends the lease.
 
 A new leader sets each deadline from the lease's replicated `remaining_seconds`. That field begins as the full
-time to live. So that a change of leader does not extend a long lease by much, the lessor sometimes lowers the
-field to the time that is really left. The next renewal then resets the field to the full time to live. Other
-renewals only move the deadline.
+time to live. So that a change of leader does not extend a long lease by much, the lessor lowers the field to
+the time that is really left, if that is at least a minute less. It checks this after any lease has expired,
+and when it shuts down. The next renewal then resets the field to the full time to live. Other renewals only
+move the deadline.
 """
 
 from collections.abc import Iterable, Sequence
@@ -28,6 +29,7 @@ class Lease:
     ttl_seconds: int
     # The time that the lease gets when a new leader takes over. At most `ttl_seconds`.
     remaining_seconds: int
+    # The store's keys that are attached to the lease, and are deleted when it ends.
     keys: set[bytes] = field(default_factory=set)
 
 

@@ -100,6 +100,7 @@ class ServiceWaker:
             async with asyncio.timeout(_SOURCES_TIMEOUT_S):
                 answers = await asyncio.gather(*(source(watched) for source in self._sources))
         except OSError as error:
+            # This includes the TimeoutError of the timeout above.
             log.warning("cannot measure the use of Services, so their pods stay awake", why=repr(error))
             return dict.fromkeys(services, 0)
         now = self._now()

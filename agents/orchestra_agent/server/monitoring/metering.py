@@ -3,7 +3,7 @@
 This runs in the node agent. Masters (control plane servers) send the requests for the metrics API, the
 kubelet's monitoring endpoints and the dashboard. The request's `detail` selects what to measure:
 
-- RATES: the pods' usage over a recent window.
+- RATES: the pods' average CPU usage over a recent period, and their memory usage.
 - TOTALS: the node's counters, and the CPU time, memory and number of processes of each pod and container.
 - COUNTERS: those, and also the cgroups' statistics and the usage of disks and the network.
 - SUMMARY: the rates and all counters.
@@ -46,7 +46,7 @@ class PodMeter:
     def __init__(self, runtime: Runtime, clock: Clock) -> None:
         self.runtime = runtime
         self._clock = clock
-        # The usage at the end of the last measurement.
+        # The usage at the end of the last measurement. Its `at_ns` is 0 before the first one.
         self._last = UsageSnapshot()
         self._history_meter: HistoryMeter | None = None
         self._lock = asyncio.Lock()
@@ -59,7 +59,9 @@ class PodMeter:
         return UsageSnapshot(self._clock.monotonic_ns(), await self.runtime.stats())
 
     async def measure(self) -> list[metrics.PodUsage]:
-        """Returns each pod's usage since the last measurement, or over the next second if that is too old.
+        """Returns each pod's usage since the last measurement.
+
+        If there has been none within _WINDOW_S_MAX, it measures over the next _WINDOW_S_MIN instead.
 
         Raises: RuntimeFailure.
         """

@@ -109,7 +109,7 @@ class ClientConnection(BaseConnection):
 
     @property
     def slices_reads(self) -> bool:
-        """Whether a large read is parsed over several event loop iterations.
+        """Whether the base class splits a large read, and parses it over several event loop iterations.
 
         Each call's messages wake a different task. With more than BATCH_SIZE open calls, one read could wake
         so many tasks that they delay all other work in the event loop.
@@ -184,7 +184,7 @@ class ClientConnection(BaseConnection):
             self._probe_sent_at = None
             return
         if kind == http2.GOING_AWAY:
-            last_stream_id = value[0]
+            last_stream_id, _error_code, _reason = value
             self._go_away(last_stream_id)
             return
         call = None if stream is None else stream.owner

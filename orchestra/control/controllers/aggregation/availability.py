@@ -48,6 +48,7 @@ _FIRST_RETRY_NS: Final = NS_PER_SECOND // 2
 _WAKE_GRACE_NS: Final = HOLD_SECONDS * NS_PER_SECOND
 # The index of APIServices by `NAMESPACE/NAME` of their Service.
 _BY_BACKING_SERVICE: Final = "backend"
+# The list in NAMESPACED_RESOURCES_ANNOTATION is cut to this length. Only the annotation's presence is tested.
 _ANNOTATION_CHARS_MAX: Final = 1024
 
 
@@ -129,7 +130,7 @@ class AvailabilityReconciler:
         reference = api.spec.service
         service = self._services.get(reference.namespace, reference.name)
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
-        # This is None if the Service and its endpoints are in order, so that the discovery request decides.
+        # This is None if the Service and its endpoints have no problem. The discovery request then decides.
         verdict = verdict_from_cluster_state(api, service, slices)
         # `are_connections_held` is true if the Service uses scale to zero and has no ready endpoint.
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):

@@ -51,7 +51,7 @@ class BinderReconciler:
         self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("persistentvolume-controller")
-        # This makes the writes and remembers their revisions, so that a reconcile can wait until the caches
+        # Makes the writes and remembers their resourceVersions, so that a reconcile can wait until the caches
         # show the earlier writes for its key.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._caches = caches = VolumeCaches(context.informers)
@@ -105,8 +105,8 @@ class BinderReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if new is None:
-            # Before Orchestra deletes a volume that it has provisioned, it marks the volume for erasure, and
-            # waits for the nodes to erase its directory. A deleted node is no longer waited for.
+            # A volume that Orchestra has provisioned is deleted only after the nodes have erased its
+            # directory. A volume that is marked for erasure may have been waiting for the deleted node.
             self._enqueue(
                 [volume for volume in self._caches.volumes.list() if volumes.is_marked_for_erasure(volume)]
             )

@@ -72,7 +72,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
         self._queue = queue
         self._writes = writes
         self._is_relevant_change = is_relevant_change
-        # `of_metadata` says that the index function reads only metadata, so other updates need no reindexing.
+        # With `of_metadata`, the index is recomputed only when an object's metadata changes.
         self.cache.add_index(_ORPHANS, _orphan_namespace, of_metadata=True)
         self.owners.add_index(
             _ADOPTING, lambda owner: (owner.metadata.namespace,) if may_adopt(owner) else ()

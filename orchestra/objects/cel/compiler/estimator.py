@@ -7,8 +7,8 @@ Kubernetes and cel-go, even where they underestimate.
 What a node of the syntax tree (`ExprNode`) holds depends on its `kind`. A "const" has its `value`. An "ident"
 has a variable's `name`. A "select" (`a.b`) and a "has" have the field's `name`, and the operand in `args`.
 The `args` of a "list" are its items, and those of a "map" are keys and values in turn. A "call" has the
-function's `name`, such as `_+_` for an operator, its `args` with any receiver first, and the `overloads`
-(signatures) that match them. A "fold" is the loop to which a macro such as `all` expands.
+function's `name`, such as `_+_` or `@in` for an operator, its `args` with any receiver first, and the
+`overloads` (signatures) that match them. A "fold" is the loop to which a macro such as `all` expands.
 
 A type has a `kind` too, such as "string", "list" or "object". The `params` of a type are its type parameters,
 such as a list's item type, and those of an overload are the types of its parameters. A `SchemaType` is a type
@@ -167,7 +167,7 @@ class _Estimator:
         parts = [self.estimate(child) for child in node.args]
         cost = sum(child.cost for child in parts)
         match node.kind:
-            # The "const" with a `name` is a type's name, like `int` in `type(x) == int`. See the next case.
+            # A "const" that has a `name` is a type, like `int` in `type(x) == int`, and counts as an "ident".
             case "const" if not node.name:
                 length = len(node.value) if isinstance(node.value, str | bytes) else 1
                 return _Estimate(0, _Size(length, length))
@@ -347,12 +347,14 @@ def _estimate_string_function(
             # A negative limit wraps around, as in Go's conversion to uint64.
             return scan_cost_of(2 * first.max_size), _up_to(limit % (UNBOUNDED + 1))
         case "replace":
-            shortest = parts[1].bounds.min_size
-            longest = parts[2].max_size
-            if shortest == 0:
-                length = (first.max_size + 1) * longest + first.max_size
+            old_size_min = parts[1].bounds.min_size
+            new_size_max = parts[2].max_size
+            if old_size_min == 0:
+                length = (first.max_size + 1) * new_size_max + first.max_size
+            elif new_size_max <= old_size_min:
+                length = first.max_size
             else:
-                length = first.max_size if longest <= shortest else ceil(first.max_size / shortest) * longest
+                length = ceil(first.max_size / old_size_min) * new_size_max
             return scan_cost_of(2 * first.max_size), _up_to(length)
         case "containsIP" | "containsCIDR":
             parse_cost = scan_cost_of(last.max_size) if overload.params[1].kind == "string" else 0

@@ -5,8 +5,8 @@ had no effect. etcd's errors can be told apart only by their text.
 
 A `CallError` is a failed gRPC call, with these attributes:
 
-- `details`: the server's message. If the connection failed, it begins with a constant of the module `causes`
-  instead, such as NO_TLS ("it does not speak TLS").
+- `details`: the server's message. If the connection failed, it is the client's explanation instead, which
+  begins with one of the texts in the module `causes`, such as NO_TLS ("it does not speak TLS").
 - `cause`: a short explanation for users, such as "connection refused".
 - `sent`: false if the server has certainly not processed the request.
 
@@ -60,6 +60,7 @@ _REFUSALS: Mapping[str, Callable[[str], CommandRefused]] = {
 _NO_SPACE = "etcdserver: mvcc: database space exceeded"
 # etcd returns these before it appends the request to its Raft log.
 _NOT_PROPOSED = frozenset({"etcdserver: no leader", "etcdserver: too many requests"})
+# Part of gRPC's message for a request or a response that exceeds the size limit.
 _TOO_LARGE = "larger than max"
 # The start of a connection error's message -> advice for the operator, which is appended to the message.
 _ADVICE: Mapping[str, str] = {

@@ -9,8 +9,8 @@ and the leader transfers its leadership to a member whose quorum latency is much
 In a probe and in an echo, `frm` is the sender's member id, `latency_us` is the sender's quorum latency, and
 `sent_us` is when the probe was sent. NO_NODE is 0, which is no member's id.
 
-`LeaderPlacement` decides without I/O. `LeaderTransferrer` carries out its decisions. The Raft loop
-(`driver.py`) calls it for each of these messages, and at each "tick" of Raft's periodic timer.
+`LeaderPlacement` decides without I/O, and `LeaderTransferrer` carries out its decisions. The Raft loop
+(`driver.py`) calls the transferrer for each probe and echo, and at each "tick" of Raft's periodic timer.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ HIGH_LATENCY_SECONDS: Final = 0.05
 LATE_TICK_SECONDS: Final = HIGH_LATENCY_SECONDS / 10
 # A successor's quorum latency has to be lower than the leader's by at least this factor.
 IMPROVEMENT_FACTOR: Final = 2
-# How long a member has to lead before it transfers for a lower latency. This doubles with each transfer.
+# How long a member has to lead before it may hand over to one with a lower latency. Each attempt doubles it.
 COOLDOWN_SECONDS: Final = 10.0
 COOLDOWN_SECONDS_MAX: Final = 3600.0
 # How long a peer's report of its quorum latency stays valid.
@@ -127,7 +127,7 @@ class LeaderPlacement:
             self._peer_latencies[echo.frm] = echo.latency_us / 1_000_000, now
 
     def successor(self, now: float, voters: Collection[int]) -> int:
-        """Returns the member that this leader should transfer its leadership to, or 0 for none."""
+        """Returns the member that this leader should transfer its leadership to, or NO_NODE."""
         own_latency = self.quorum_latency(voters)
         if own_latency < HIGH_LATENCY_SECONDS:
             return NO_NODE

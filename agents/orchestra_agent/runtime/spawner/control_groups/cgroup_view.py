@@ -7,7 +7,7 @@ the process that starts containers for the agent (the node's daemon, like the ku
 
 Every container has its own cgroup in the hierarchies that enforce limits and count usage. In the remaining
 hierarchies, such as cpuset and name=systemd, it normally stays in the agent's cgroup, which saves time at
-each start. A cgroup that is created for a container in one of those is called *extra*. A container gets them:
+each start. A container gets cgroups of its own there, which are called *extra* cgroups, in two cases:
 
 - if it is privileged or has CAP_SYS_ADMIN, because it could otherwise change the agent's cgroup;
 - if it is *confined*, which means that its Kubernetes namespace enforces the Pod Security level baseline or
@@ -72,7 +72,7 @@ class Hierarchies(StatePart):
         self._all: list[_Hierarchy] = []
         # The hierarchies that containers see: that of cgroup v2, or else all of v1.
         self._shown: list[_Hierarchy] = []
-        # The names of the containers' cgroups that also exist as extra cgroups, and those of their pods.
+        # The names of the containers (POD/CONTAINER) and of the pods (POD) that have extra cgroups.
         self.in_all_hierarchies: set[str] = set()
 
     def find(
@@ -192,11 +192,11 @@ def _mounts_node_cgroups(mounts: Sequence[MountRow]) -> bool:
     )
 
 
-def _inherit_cpuset(group: str) -> None:
-    """Gives a new cpuset of cgroup v1 its parent's CPUs and memory nodes, without which none can join it."""
+def _inherit_cpuset(path: str) -> None:
+    """Copies the parent's CPUs and memory nodes to a new v1 cpuset. No process can join it without them."""
     for name in ("cpuset.cpus", "cpuset.mems"):
-        if cgroupfs.read(f"{group}/{name}") == "\n":
-            cgroupfs.write(f"{group}/{name}", cgroupfs.read(f"{os.path.dirname(group)}/{name}"))
+        if cgroupfs.read(f"{path}/{name}") == "\n":
+            cgroupfs.write(f"{path}/{name}", cgroupfs.read(f"{os.path.dirname(path)}/{name}"))
 
 
 def mount_view(root: str, view: CgroupView) -> None:
@@ -206,12 +206,12 @@ def mount_view(root: str, view: CgroupView) -> None:
     # In cgroup v1 the mounts have names, and a tmpfs holds their directories.
     if mounts and mounts[0][0]:
         mount("tmpfs", base, "tmpfs", MS_NOSUID_NODEV_NOEXEC, "mode=755")
-    for name, group, is_writable in mounts:
+    for name, cgroup_path, is_writable in mounts:
         target = f"{base}/{name}"
         if name:
             os.mkdir(target)
         # A new mount of cgroup2, instead of a bind mount, would reset the node's options such as nsdelegate.
-        mount(group, target, "", MS_BIND)
+        mount(cgroup_path, target, "", MS_BIND)
         is_read_only = not is_writable or os.statvfs(target).f_flag & os.ST_RDONLY
         mount(
             "", target, "", MS_BIND | MS_REMOUNT | MS_NOSUID_NODEV_NOEXEC | (MS_RDONLY if is_read_only else 0)

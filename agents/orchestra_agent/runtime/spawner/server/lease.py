@@ -7,8 +7,8 @@ at the same time as its replacement on another node.
 
 The spawner, the parent process of all containers, kills them even if the node agent (the kubelet) is down.
 
-A `Sandbox` is the spawner's record of one pod. Its `lease_over` is set once `expire` has returned that pod.
-`until_ns` is the end of the lease, as a time of CLOCK_BOOTTIME.
+A `Sandbox` is the spawner's record of one pod, whose uid is in `pod`. `expire` sets its `lease_over`, so that
+each pod is returned only once. `until_ns` is the end of the lease, as a time of CLOCK_BOOTTIME.
 """
 
 import time

@@ -8,7 +8,7 @@ A plugin runs for its `kinds` and `operations` (by default only CREATE): `mutate
 `admit` after it. A `LookupPlugin` reads other objects through `_lookups`.
 
 In a `Request`, `obj` is the object being written and `old` the stored one, or None for a create. `existing`
-is `old` with a type that excludes None. `reservations` are the node ports and cluster IPs that the write
+returns `old` where that cannot be None. `reservations` are the node ports and cluster IPs that the write
 acquires or releases.
 """
 
