@@ -1,9 +1,9 @@
 """Determines the server, the namespace and the credentials of a command.
 
 Flags take precedence over environment variables, and those over the current context in Orchestra's
-configuration file (its equivalent of a kubeconfig). Inside a pod, the last fallback is the files of the
-mounted service account, to which Orchestra adds one with the server's address. `pod_file` returns the text of
-such a file, or "" outside a pod. `main.py` calls `resolve_settings` for every command line.
+configuration file (its equivalent of a kubeconfig). Inside a pod, the last fallback is the mounted service
+account directory. Unlike in Kubernetes, it also has a file with the server's address. `pod_file` returns the
+text of a file there, or "" outside a pod. `main.py` calls `resolve_settings` for every command line.
 """
 
 import os
@@ -59,6 +59,7 @@ def resolve_settings(
         known = ", ".join(config.contexts) or "none"
         raise UsageError(f'context "{context_name}" does not exist in {config.path} (it has: {known})')
     chosen = config.contexts.get(context_name, Context())
+    # --context is a flag, so it takes precedence over the environment variable.
     from_environment = "" if context else environment.get("ORCHESTRA_SERVER", "")
     configured_server = (
         server or from_environment or chosen.server or pod_file(service_account_files.SERVER, environment)

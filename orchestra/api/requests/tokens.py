@@ -144,33 +144,36 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
     node = caller.user.node
     # This is the user system:node:NAME, against which admission rules are matched.
     author = authors.node_author(caller.user.node)
-    # The token records the ID of the node's credential. `caller.credential` is that ID, or empty if another
-    # master has relayed the agent's call. It is then looked up by the node's name. If the node has several
-    # credentials, it is unknown which one the agent has used, so no token is signed here.
-    holders = (caller.credential,) if caller.credential else gate.credential_cache.by_node.get(node, ())
-    if not node or len(holders) != 1:
+    # The token must record the ID of the credential that the node has used. `caller.credential` is that ID,
+    # but is empty if another master has relayed the call. In that case the ID is known only if the node has
+    # exactly one credential.
+    credential_ids = (
+        (caller.credential,) if caller.credential else gate.credential_cache.by_node.get(node, ())
+    )
+    if not node or len(credential_ids) != 1:
         return no_token
+    holder = credential_ids[0]
     accounts = informers.of(SERVICE_ACCOUNT)
     nodes = informers.of(NODE)
 
     def first_token(pod: core.Pod) -> bytes:
         spec = pod.spec
         namespace = pod.metadata.namespace
-        is_new = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
+        needs_token = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
         is_mirror_pod = bool(mirrored_hash(pod))
         # `has_keyring` is false while this master waits for the newest signing keys.
-        if not is_new or spec.nodeName != node or is_mirror_pod or not gate.keys.has_keyring:
+        if not needs_token or spec.nodeName != node or is_mirror_pod or not gate.keys.has_keyring:
             return b""
-        # This is the name of the pod's ServiceAccount.
-        name = account_of(pod)
-        account = accounts.get(namespace, name)
+        account_name = account_of(pod)
+        account = accounts.get(namespace, account_name)
         host = nodes.get("", node)
         if account is None or host is None:
             return b""
         # An admission webhook or policy may have to review the TokenRequest.
-        if objects.review_dispatcher.wants_subresource(SERVICE_ACCOUNT, "token", namespace, name, author):
+        dispatcher = objects.review_dispatcher
+        if dispatcher.wants_subresource(SERVICE_ACCOUNT, "token", namespace, account_name, author):
             return b""
-        token, _ = signed_token(gate, account, (), MOUNTED_SECONDS, bound=pod, node=host, holder=holders[0])
+        token, _ = signed_token(gate, account, (), MOUNTED_SECONDS, bound=pod, node=host, holder=holder)
         return token.encode()
 
     return first_token

@@ -56,6 +56,7 @@ def peer_socket_owner(
     falls_back_to_proc: whether to search /proc/net/tcp if netlink finds nothing. That takes time in
     proportion to the number of sockets on the machine.
     """
+    # The peer's socket is the one to look up, so its address is the source.
     source = _ip_and_port(peer)
     destination = _ip_and_port(own)
     try:
@@ -126,6 +127,7 @@ def proc_net_lines(name: str) -> Iterator[str]:
 
 def machine_addresses() -> list[str]:
     """Returns the addresses at which other machines may reach this one, IPv4 first."""
+    # fib_trie lists each local IPv4 address on one line, followed by the line "/32 host LOCAL".
     found: list[str | int] = re.findall(r"([\d.]+)\n\s+/32 host LOCAL", "".join(proc_net_lines("fib_trie")))
     ips = [
         *map(ipaddress.ip_address, found),

@@ -32,7 +32,7 @@ class NodeTarget(NamedTuple):
     platform: Platform
     # The version of `python3`, such as "3.11", or NO_PYTHON.
     python: str = ""
-    # The C library, such as "glibc-2.36" or "musl-1.2". An image also runs with a newer version.
+    # The C library, such as "glibc-2.36" or "musl-1.2". For an image, this is the minimum version.
     libc: str = ""
 
     @classmethod

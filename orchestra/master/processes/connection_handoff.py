@@ -16,7 +16,7 @@ from orchestra.base.log import get_logger
 
 log = get_logger("processes")
 
-# The most that one read of a socket returns.
+# The parent gets a connection's first bytes from a single read, and asyncio reads at most this many at once.
 FIRST_BYTES_MAX: Final = 256 << 10
 # How a TLS handshake and a plain HTTP/2 connection begin.
 _TLS: Final = b"\x16"
@@ -39,7 +39,7 @@ def is_from_agent_or_master(first_bytes: bytes, is_secure: bool) -> bool:
 
 
 def send(child_socket: socket.socket, transport: asyncio.BaseTransport, first_bytes: bytes) -> bool:
-    """Sends a connection to a child, and returns whether that worked. The child may be busy or dead."""
+    """Sends a connection to a child. Returns False if that fails, as when the child is busy or has died."""
     try:
         socket.send_fds(child_socket, [first_bytes], [transport.get_extra_info("socket").fileno()])
     except OSError as error:

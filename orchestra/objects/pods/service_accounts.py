@@ -29,7 +29,7 @@ def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool
 
     The pod's automountServiceAccountToken decides, or else its account's. If neither is set, the result is
     True, with one exception: the account does not exist (`account` is None), and its name is not `default`.
-    The account `default` may be missing only because its namespace is new.
+    A missing `default` is not part of that exception, because a new namespace gets that account shortly.
     """
     for each in (spec, account):
         if each is not None and each.HasField("automountServiceAccountToken"):

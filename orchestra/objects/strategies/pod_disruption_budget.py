@@ -45,7 +45,7 @@ DOCS = {
         "observedGeneration": "The generation that the status describes.",
     },
 }
-# Fields of the spec and of the status, with their titles in `describe`.
+# The spec's two "bounds" and the status's pod counts, with their titles in `describe`.
 _BOUND_TITLES = {"minAvailable": "Min available", "maxUnavailable": "Max unavailable"}
 _COUNT_TITLES = {
     "disruptionsAllowed": "Allowed disruptions",
@@ -92,7 +92,7 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
             errors.at_least(f"status.{field}", getattr(new.status, field), minimum=0)
         if new.status.conditions != old.status.conditions:
             # Errors in `errors.lenient` fail a write through Kubernetes' REST API. Orchestra also has a gRPC
-            # API, where by default they are only warnings, so that older programs keep working.
+            # API, where by default they are only warnings, because earlier releases accepted such values.
             validate_conditions(errors.lenient, new.status.conditions, "status.conditions")
 
     def table_row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:

@@ -32,7 +32,7 @@ _RETRY_S: Final = 30.0
 class HealthPorts:
     """The sockets of the health port (`port`) and the status port. If `port` is 0, neither is opened.
 
-    `health` returns whether and how the node forwards the traffic of Services, which the pages report.
+    `health` returns the state that the pages report, such as the proxy mode and whether the node is healthy.
     """
 
     def __init__(self, port: int, health: Callable[[], ServiceHealth]) -> None:
@@ -41,7 +41,7 @@ class HealthPorts:
         # The node's IP address, or "" until `move` sets it.
         self._address = ""
         # Which of the two ports a pod uses as a hostPort. The agent does not listen on those.
-        self._yielded: set[int] = set()
+        self._taken_by_pods: set[int] = set()
         self._changed = asyncio.Event()
         # By (host, port).
         self._servers: dict[tuple[str, int], asyncio.Server] = {}
@@ -60,9 +60,9 @@ class HealthPorts:
 
         The agent does not listen on a port that is among them.
         """
-        yielded = {port for protocol, _, port in host_ports if protocol == "TCP"} & {self._port, STATUS_PORT}
-        if yielded != self._yielded:
-            self._yielded = yielded
+        taken = {port for protocol, _, port in host_ports if protocol == "TCP"} & {self._port, STATUS_PORT}
+        if taken != self._taken_by_pods:
+            self._taken_by_pods = taken
             if self._address:
                 self._changed.set()
 
@@ -95,7 +95,7 @@ class HealthPorts:
         hosts = [self._address, _LOCALHOST if ip_address(self._address).is_loopback else "0.0.0.0"]
         pages = {(host, self._port): self._health_page for host in hosts}
         pages[_LOCALHOST, STATUS_PORT] = self._status_page
-        return {(host, port): page for (host, port), page in pages.items() if port not in self._yielded}
+        return {(host, port): page for (host, port), page in pages.items() if port not in self._taken_by_pods}
 
     async def _listen(self) -> bool:
         """Opens and closes sockets as needed. Returns whether all are open."""

@@ -79,10 +79,10 @@ class KernelServices:
         self.error = ""
         # Called whenever a sync changes `error`.
         self.on_error: Callable[[], None] = lambda: None
-        # Called when another program may have changed any nftables rules. `routing/firewall.py` then checks
-        # again whether the machine's firewall lets the pods' packets pass.
+        # Called when another program may have changed any nftables table, not only this agent's.
+        # `routing/firewall.py` then checks again whether the machine's firewall lets the pods' packets pass.
         self.on_foreign_change: Callable[[], None] = lambda: None
-        # Holds the packets to Services that are scaled to zero. None until a Service can scale to zero.
+        # None until a Service can scale to zero. `scale_to_zero/loader.py` then sets it.
         self.holder: ScaleToZeroHooks | None = None
 
         # The inputs of the rules, apart from the catalog. The layout is None without a pod network.
@@ -124,7 +124,7 @@ class KernelServices:
 
     @property
     def has_layout(self) -> bool:
-        """Whether the node has a pod network, so that the kernel serves its Services."""
+        """Whether the node has a pod network. Without one, this object writes no tables."""
         return self._layout is not None
 
     def set_unreachable_nodes(self, nodes: set[str]) -> None:
@@ -202,8 +202,8 @@ class KernelServices:
         # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT. It leaves out the `ct
         # timeout` object, which makes a flow expire quickly if the endpoint does not answer its TCP SYN.
         for with_timeouts in (True, False):
-            # `epoch` is the name of a marker chain. It is random, so if that chain still has its rule later,
-            # the tables are still the ones written here.
+            # The new tables get a chain with this random name and one rule. `_are_tables_damaged` looks for
+            # that rule, to tell whether the tables are still the ones written here.
             epoch = f"epoch_{os.urandom(6).hex()}"
             self._rules = Ruleset(layout, epoch, with_timeouts=with_timeouts)
             self._was_modified_externally = False
@@ -341,7 +341,7 @@ class KernelServices:
             netlink.NETFILTER,
             nftables.NOTIFICATION_GROUP,
             self._on_notification,
-            # Without root, the tables are in the pod network's own namespace, so the socket is opened there.
+            # An agent without root has its tables in a separate network namespace. Open the socket there.
             make_socket=netns.pod_network_socket,
         ) as self._drain_notifications:
             while True:
@@ -370,7 +370,7 @@ class KernelServices:
         if rules is None:
             # The tables from before the agent's restart stay in use until the first sync.
             return not has_tables(layout)
-        # The marker chain shows a flush even if its notifications were lost. There is a table per IP version.
+        # There is a table per IP version. Its chain `epoch` shows a flush even if notifications were lost.
         return self._was_modified_externally or not all(
             nftables.has_rules(version, layout.names.table, rules.epoch) for version in rules.versions
         )

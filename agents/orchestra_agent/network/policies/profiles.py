@@ -5,9 +5,9 @@ ipBlocks. A *class* is the set of peers that an address belongs to, and has a nu
 (protocol number, first port, last port), and ALL_TRAFFIC is the one that allows anything.
 
 A peer is usually identified by a string. The exception is an egress rule with a named port, such as `http`,
-which may be 80 in one destination pod and 8080 in another. The rule then has only an id for all these pods,
-which are its *target group*. Those with port 80 are the peer (id, "TCP", 80), and the others are the peer
-(id, "TCP", 8080).
+which may be 80 in one destination pod and 8080 in another. These destination pods are a *target group*, and
+the rule stores the group's id in place of a peer and a port. The pods with port 80 are then the peer
+(id, "TCP", 80), and the others are the peer (id, "TCP", 8080).
 
 Pods with the same policies and named ports share a *profile*. Its result is a *row*, which has the allowed
 ports for each class. `model.py` writes it into the node's nftables table. This module does no I/O.
@@ -54,7 +54,7 @@ class AccessProfile:
 
     def __init__(self, pod: PodPolicies, direction: str, refused_ranges: Collection[str]) -> None:
         self.row: Row = {}
-        # The distinct values of `row`.
+        # The distinct values of `row`. Each counts once towards ELEMENTS_MAX.
         self.port_sets: frozenset[Ports] = frozenset()
         # Why the policies cannot be installed, or "". The row is empty then, so the pods are allowed nothing.
         self.refusal = ""

@@ -9,8 +9,9 @@ with the instructions of the pod's state machine, and the outcomes go back to th
 - A pushed folder is an image without a base image, which `orchestra push` builds from a user's source folder.
   Its container gets /app from the image, and all other files, such as Python, from the node.
   `spec.root.layers` is empty if the container uses neither an image nor a pushed folder.
-- If a pod shares the node's network, the node may choose another port (`host_port`) than the containerPort,
-  and tells the program through the environment variables HOST and PORT.
+- A pod may have no network namespace of its own, as on a node without a pod network. Unlike in Kubernetes,
+  the node then allocates a port (`host_port`) for each containerPort, possibly with another number. It tells
+  the program where to listen through the environment variables HOST and PORT.
 - The `WorkerContext` has what all pods of the node share, such as the agent's settings and the container
   runtime. The runtime's `isolation` says whether containers get Linux namespaces, and its `unsupported` says
   which security features the node lacks.
@@ -145,6 +146,7 @@ class ContainerRunner:
                 events.StartFailed(instruction.container, instruction.run, "StartError", message)
             )
         else:
+            # `running.user` has the process's uid, gid and supplementary groups.
             await self._send(
                 events.Started(instruction.container, instruction.run, running.started_ns, running.user)
             )
@@ -174,9 +176,9 @@ class ContainerRunner:
             self._directory,
             context.runtime.spawner_root,
             self._variable_sources(),
-            self._tokens.folder,
-            images,
-            # Empty if this node can run images.
+            service_account_dir=self._tokens.folder,
+            images=images,
+            # A message that says why this node cannot run images, or "" if it can.
             why_no_images=context.why_no_images,
         )
         ports = network.ports.get(instruction.container, ())
@@ -206,10 +208,10 @@ class ContainerRunner:
             spec = await pushed_folders.adapt_to_node(spec, self.pod, container, start_context)
         port_warning = ""
         if reads_port_variables:
-            # `port_mismatch` returns a warning if a PORT variable differs from the port that the node has
-            # chosen. A value in `accepted_env` causes none: the image's own, unless a port was remapped.
-            accepted_env = images.image.config.env if images.image is not None and not remapped else ()
-            port_warning = port_mismatch(ports, spec.environment, accepted_env)
+            # Warn if a PORT variable differs from the port that the node has chosen. Values that the image
+            # itself sets are exempt, unless a port was remapped.
+            exempt_env = images.image.config.env if images.image is not None and not remapped else ()
+            port_warning = port_mismatch(ports, spec.environment, exempt_env)
         elif remapped:
             port_warning = (
                 f"the container cannot have port {remapped[0].container_port} on this node: probes and "
@@ -249,7 +251,7 @@ class ContainerRunner:
         ignored = ignored_fields(
             self.pod, self.manifest_of(container), runtime.isolation, runtime.unsupported
         )
-        # The pod may ask for a user namespace in vain. Its file `user_ids` exists only if it has got one.
+        # A pod may ask for a user namespace and not get one. The file `user_ids` exists only if it has one.
         is_in_user_namespace = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
         # The warnings about ignored settings of users and groups.
         ignored += ignored_ids(self.pod, self.manifest_of(container), spec, has_users=is_in_user_namespace)

@@ -25,8 +25,8 @@ async def run_command(
     """Runs the command, and sends its response on `call`.
 
     `why_no_images` is why this node cannot run images, such as a lack of Linux namespaces, or "" if it can.
-    A pull is refused with that reason. A prune removes all images that are not in use, and responds with
-    them. Raises: ImageFailure.
+    A pull is refused with that reason. A prune removes all images that are not in use, and responds with the
+    list of those that it has removed. Raises: ImageFailure.
     """
     answer: pb.ImageList | pb.PullProgress | pb.RemoveResponse
     try:
@@ -54,11 +54,11 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
     # `images.ensure` pulls the image, and records `holder` as a user of it. That keeps the image from being
     # removed until `images.release(holder)`.
     holder = f"pull/{os.urandom(8).hex()}"
-    newest = pb.PullProgress()
+    latest_progress = pb.PullProgress()
 
     def progress(arrived: int, total: int) -> None:
-        newest.arrived_bytes = arrived
-        newest.total_bytes = total
+        latest_progress.arrived_bytes = arrived
+        latest_progress.total_bytes = total
 
     pulling = asyncio.create_task(
         images.ensure(
@@ -67,15 +67,16 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
     )
     try:
         while not pulling.done():
-            await call.send(data=newest.SerializeToString())
+            await call.send(data=latest_progress.SerializeToString())
             await asyncio.wait([pulling], timeout=_PROGRESS_S)
         image = pulling.result()
     finally:
         pulling.cancel()
         images.release(holder)
-    newest.arrived_bytes = newest.total_bytes
-    newest.image.CopyFrom(next(_message(each) for each in images.list_images() if each.id == image.id))
-    return newest
+    latest_progress.arrived_bytes = latest_progress.total_bytes
+    listed = next(each for each in images.list_images() if each.id == image.id)
+    latest_progress.image.CopyFrom(_message(listed))
+    return latest_progress
 
 
 def _message(image: ListedImage) -> pb.Image:

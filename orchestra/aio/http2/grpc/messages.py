@@ -43,6 +43,7 @@ def decompressed(message: bytes, bytes_max: int) -> bytes:
     """Decompresses a message in gzip or deflate format to at most `bytes_max` bytes. Raises: BadMessage."""
     decompressor = zlib.decompressobj(wbits=_GZIP_OR_DEFLATE)
     try:
+        # One byte beyond the limit is enough to show that the message is too large.
         data = decompressor.decompress(message, bytes_max + 1)
     except zlib.error as error:
         raise BadMessage(Code.INTERNAL, f"a message cannot be decompressed: {error}") from None

@@ -30,6 +30,7 @@ _C_CORE_MESSAGE: Final = re.compile(
 )
 # The prefixes of the messages which mean that the call was never sent.
 _UNSENT: Final = ("failed to connect", "dns resolution failed", "domain name not found", "errors resolving")
+# The client does not trust the server's certificate. The reason follows this phrase.
 _UNTRUSTED: Final = "certificate_verify_failed"
 _CLOSED_IMMEDIATELY: Final = re.compile(r"failed to connect.* last error: unavailable: [^ ]+ socket closed$")
 # Phrases in the C core's long messages, and the cause that each one indicates. The first match counts, so

@@ -71,8 +71,8 @@ async def tunnel_request_for(
     if server.service is None:
         return None
     namespace, name = server.service
-    # The node agent treats a tunnel without a `proxy` field as port forwarding, for which it also tries
-    # 127.0.0.1 in the pod. The field names the permission for the tunnel: `create` on services/proxy.
+    # The `proxy` field makes the tunnel require the permission `create` on services/proxy. Without it, the
+    # tunnel would be port forwarding, for which the node agent also tries 127.0.0.1 in the pod.
     right = streams.ProxyRight(verb="create", resource="services", name=name)
     # With `for_master`, the tunnel counts against a separate limit on the number of a node's open streams,
     # which users' streams (logs, exec) cannot use up.

@@ -40,7 +40,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             # There are two workers, so that the translation of a large Ingress does not delay small ones.
             tasks.start("routing", Controller(name="ingress", reconciler=routing, workers=2).run)
             await routing.caught_up.wait()
-            # Puts the ports and the default certificate into the route table, if any Ingress is served.
+            # Puts the fronts and the default certificate into the route table, if any Ingress needs them.
             fronts.update_table()
             caught_up()
             tasks.start("fronts", Controller("ingress", fronts, workers=2).run)

@@ -113,6 +113,7 @@ class SchedulingCycle:
     def best_nodes(self, shape: PodShape) -> list[NodeView]:
         """Returns all feasible nodes that tie for the highest score."""
         tied = BestNodeSearch(self._candidates(shape), finds_ties=True).tied
+        # The search also counts nodes without room as tied.
         return [node for node in self.nodes_of(tied) if not shortages(shape, node)]
 
     def nodes_of(self, nodes: NodeSet) -> Iterator[NodeView]:
@@ -128,7 +129,7 @@ class SchedulingCycle:
         pinned_name = "" if shape.affinity is None else pinned_node(shape.affinity)
         if pinned_name:
             # The pod's affinity requires one node by name. Each pod of a DaemonSet has such an affinity, and
-            # must not cost a pass over all nodes.
+            # must not cost a pass over all nodes. So every other node counts as rejected by node affinity.
             by_reason: dict[str | None, NodeSet] = {affinity.REJECTION_REASON: nodes.all}
             node = nodes.by_name.get(pinned_name)
             if node is not None:
@@ -157,7 +158,8 @@ class SchedulingCycle:
 
     def exclusions(self, shape: PodShape) -> list[Exclusion]:
         """Returns the affinity and spread rules that exclude at least one node."""
-        # No rule can apply if the pod has none, and no placed pod has an affinity or anti-affinity term.
+        # `shape.rules` are the pod's own affinity and spread rules. Without any, only the affinity and
+        # anti-affinity terms of the pods that are already placed (`has_terms`) can affect it.
         if shape.rules is NO_RULES and not self.view.topology.has_terms:
             return []
         return [
@@ -224,7 +226,8 @@ class SchedulingCycle:
                 # For each topology domain, such as a zone, `counter` has the number of pods that match the
                 # rule's selector, `counter.query`. There is no counter if the pod has an invalid selector.
                 counter = exclusion.counter
-                domain = node.labels.get(exclusion.key)
+                topology_key = exclusion.key
+                domain = node.labels.get(topology_key)
                 if counter is None or not counter.count_at(node):
                     found.append(RuleViolation(exclusion, domain, 0, ()))
                     continue

@@ -6,8 +6,8 @@ the fork. To shorten starts, processes are forked in advance where possible (see
 
 A container runs either an image (`config["base"]` is "image"), or a program that is installed on the node. In
 the second case its root file system is built from the node's own files. `NodeRootfs` and `PodRootfs` are the
-parts of the containers' root file systems that are common to the whole node and to one pod. A "group" is a
-cgroup, named by its path below the node's cgroup.
+parts of the containers' root file systems that are common to the whole node and to one pod. The "node's
+cgroup" contains the cgroups of all pods. A "group" is a cgroup, named by its path below that one.
 
 A "command" is a probe, a hook or a `kubectl exec`. Each container gets a "tag", a number that identifies its
 processes (see `process_tags`). A "pause process" is an idle PID 1 that keeps a PID namespace alive.
@@ -74,11 +74,11 @@ class Forker(Serializable):
         self.preforked = PreforkedProcesses()
         # Namespaces that are created in advance for the next pod.
         self.spare_namespaces = namespaces.SpareNamespaces()
-        # The uids of the pods that have recently got a sandbox, and no container yet.
+        # The uids of the pods that have a sandbox, and whose first container is expected to start soon.
         self.unstarted: set[str] = set()
         # A process that kills all containers if the spawner dies.
         self.guard = GuardProcess()
-        # The agent's data directory, for seccomp profiles.
+        # The path of the agent's data directory, in which seccomp profiles are looked up.
         self.data = data
         self.cgroups = cgroups.Cgroups()
 
@@ -101,8 +101,8 @@ class Forker(Serializable):
         if self.node_rootfs is not None:
             # Creates overlay layers with the directories that every container needs, such as /proc and /dev.
             self.node_rootfs.prepare_images()
-            # Creates an empty network namespace for pause processes. In the node's network namespace, they
-            # would show its connections to their containers in /proc/1/net.
+            # Creates an empty network namespace for pause processes. If they ran in the node's, a container
+            # could read the node's connections in /proc/1/net.
             self.pid_namespaces.hide_network()
         # The version is 0 if no usable cgroups have been found.
         if not self.cgroups.version:
@@ -112,7 +112,8 @@ class Forker(Serializable):
     def start_guard(self) -> None:
         """Starts `guard`. Raises: OSError.
 
-        A container that is PID 1 itself could otherwise outlive the spawner. A pause process dies with it.
+        A container that is PID 1 itself could otherwise outlive the spawner. One with a pause process cannot:
+        that process ends when the spawner dies, and the kernel then kills the rest of its PID namespace.
         """
         self.guard.start(self._node_tag)
 
@@ -165,6 +166,7 @@ class Forker(Serializable):
             name = str(self.next_tag())
             # The files are those that the agent generates for the pod, such as /etc/hosts.
             sandbox.rootfs = PodRootfs.make(self.node_rootfs, name, request["files"])
+            # `host_pids` and `host_ipc` are the pod's hostPID and hostIPC.
             sandbox.host_pids = request["host_pids"]
             sandbox.rootfs.host_ipc = request["host_ipc"]
             sandbox.rootfs.own_network = request["own_network"]
@@ -229,7 +231,7 @@ class Forker(Serializable):
         # An image's program is PID 1 of its own namespace. Any other program gets a pause process as PID 1.
         is_pid_1 = is_image and sandbox.has_separate_pid_namespaces and target is None
         try:
-            # If the container has `tty` and an image, this sets `config["own_terminal"]` (see below).
+            # For a container with `tty` and an image, this also sets `config["own_terminal"]`.
             streams = stdio.for_container(config, own_terminal=is_image)
         except OSError:
             log.close()
@@ -313,7 +315,7 @@ class Forker(Serializable):
         group = cgroups.group_of(config["container"])
         rules = device_rules.rules_of(security["devices"], config["mounts"])
         # In cgroup v1, containers that run images may share one `devices` cgroup, which saves creating one
-        # for each. A container is excluded if it could change that cgroup (CAP_SYS_ADMIN), or if its
+        # for each. A container gets its own if it could change the shared one (CAP_SYS_ADMIN), or if its
         # Kubernetes namespace enforces Pod Security.
         may_share = config["base"] == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
@@ -385,8 +387,8 @@ class Forker(Serializable):
             if not self.unstarted:
                 self.spare_namespaces.make()
             if self._can_prefork(node):
-                # A fork makes the next write to each memory page slow (copy-on-write). `has_time` says that
-                # no container is about to start, so these page faults are triggered now and not in a start.
+                # After a fork, the first write to each memory page is slow (copy-on-write). With `has_time`,
+                # the pages are copied right away, so that they do not slow down a later start.
                 self.preforked.fork(self.pid_namespaces, node, has_time=not self.unstarted)
             else:
                 # Starts only the pause process for the next container.

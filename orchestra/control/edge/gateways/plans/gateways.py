@@ -2,7 +2,8 @@
 
 `planner.py` calls these functions, which do no I/O. A plan is all that is computed for one object. It goes
 into the object's status and into the route table, which merges the routes of all Ingresses and Gateways for
-the HTTP proxy on each node. A `ParsedResource` is an object with its spec as parsed JSON.
+the HTTP proxy on each node. A `ParsedResource` is an object with its spec as parsed JSON, and its `ref` is
+its kind, namespace and name.
 
 A "front" is a port on which the proxies accept requests. Clients can reach a Gateway's port 443 by two
 fronts:
@@ -12,9 +13,9 @@ fronts:
 - A "node front". Clients connect to port 443 of a node's own address, which Ingresses and other Gateways
   share. Gateways use it only if the cluster has no "pool": IP addresses to assign to LoadBalancer Services.
 
-A "fact" is a tuple that names an input of a plan. ("Service", NAMESPACE, NAME) names a Service, and
-("node host", 443, "a.com") names the Gateways that serve that host name on that node front. `PlanInputs`
-looks inputs up, and records their facts as the keys of `dependencies`. When one changes, the plan is computed
+A "fact" is a tuple that serves as the key of one input of a plan. For example, the input with the key
+("node host", 443, "a.com") is the set of Gateways that serve that host name on that node front. `PlanInputs`
+looks inputs up, and records their facts in `dependencies`. When such an input changes, the plan is computed
 again.
 """
 
@@ -126,8 +127,8 @@ def plan_gateway(
     values = (each.get("value") for each in resource.spec.get("addresses", ()))
     plan.requested_addresses = list(dict.fromkeys(str(ip_address(value)) for value in values if value))
     for listener in _accepted_listeners(plan):
-        target = ports.target(resource.ref, listener.port)
-        if target is None:
+        target_port = ports.target(resource.ref, listener.port)
+        if target_port is None:
             # All target ports are taken. This dependency plans the Gateway again when one becomes free.
             inputs.dependencies[FREE_PORT_FACT] = None
             listener.accepted = ConditionValue(
@@ -135,7 +136,7 @@ def plan_gateway(
             )
             continue
         name = f"{resource.ref.namespace}/{resource.ref.name}/{listener.port}"
-        front = routes.Front(name=name, port=listener.port, target_port=target, tls=listener.has_tls)
+        front = routes.Front(name=name, port=listener.port, target_port=target_port, tls=listener.has_tls)
         plan.fronts[listener.port] = front
     plan.accepted = _accepted_condition(listeners)
     if not inputs.has_pool():
@@ -144,7 +145,7 @@ def plan_gateway(
         )
     for listener in _accepted_listeners(plan):
         fronts = _fronts_at(plan, listener.port)
-        # The names of the fronts that serve the listener's routes.
+        # An HTTPS listener without a usable certificate is served on no front.
         listener.fronts = () if listener.certificate_error else tuple(front.name for front in fronts)
         if listener.certificates and not listener.hostname:
             for front in fronts:
@@ -257,7 +258,7 @@ def table_entries_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRou
     for listener in plan.listeners:
         if listener.hostname not in plan.hostnames_by_port.get(listener.port, ()):
             continue
-        # The listener's certificates, if it is served. Each wraps the protobuf message `certificate`.
+        # The certificates to serve. The attribute `certificate` of each is the message that the proxies get.
         served = listener.certificates if listener.fronts else ()
         certificates.update({each.certificate.name: each.certificate for each in served})
         # If a less specific listener covers this one, requests must not fall through to its routes.

@@ -88,7 +88,7 @@ def class_status(before: Json, plan: ClassPlan, now: str) -> Json:
 def gateway_status(
     before: Json, plan: GatewayPlan, programmed: ProgrammedStatus, attached: Callable[[str], int], now: str
 ) -> Json:
-    """The status of a Gateway. `attached` counts the routes of a listener, by its name.
+    """The status of a Gateway. `attached(name)` returns the number of routes of the listener with that name.
 
     `programmed` has the parts of the status that depend on the nodes:
     - `addresses` and `programmed`: the Gateway's addresses, and its condition Programmed.
@@ -108,6 +108,7 @@ def gateway_status(
         listeners.append(
             {
                 "name": listener.name,
+                # `listener.kinds` are the kinds of routes that may attach, such as HTTPRoute.
                 "supportedKinds": [{"group": GROUP, "kind": kind} for kind in listener.kinds],
                 "attachedRoutes": attached(listener.name),
                 "conditions": _conditions(old.get(listener.name, {}), wanted, generation, now),
@@ -152,7 +153,7 @@ def route_status(
 
     refusal: the error that a node has reported for a rule of the route that HAProxy cannot serve, or "".
     conflicts: the route's rules that are not served because older routes take precedence. A conflict's
-        `winner` names an older route that matches the same requests, and gets them.
+        `winner` names the older route that gets the same requests. For an empty one, see `_amend_accepted`.
     """
     stored = before.get("parents", [])
     parents = [each for each in stored if each["controllerName"] != CONTROLLER]
