@@ -4,8 +4,8 @@ Orchestra can copy a PersistentVolume that is in use. To get a consistent copy, 
 pauses the containers that use the volume.
 
 A container's *freezer file* is `freezer.state` in its cgroup with cgroup v1, and `cgroup.freeze` with v2. The
-node has one lock file, which serializes pauses. That file also lists the freezer files of the running pause,
-so that the containers can be thawed if the process that froze them is killed.
+node has one lock file, which allows only one pause at a time. During a pause, that file lists the containers'
+freezer files, so that the containers can be thawed if the process that froze them is killed.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1/freezer-subsystem,cgroup-v2}.
 """
@@ -22,8 +22,8 @@ from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 
 LOCK_FILE: Final = "pause.lock"
 _V1_FREEZER_FILE: Final = "freezer.state"
-# Matches a container's cgroup, .../orchestra-NODE/POD/CONTAINER, at the start of a path. NODE is a number in
-# hexadecimal. The path is longer if the container's programs have created cgroups of their own.
+# Matches a container's cgroup, .../orchestra-NODE/POD/CONTAINER, at the start of a path. NODE is a random
+# hexadecimal id. The path is longer if the container's programs have created cgroups of their own.
 _CONTAINER_CGROUP: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 

@@ -148,7 +148,7 @@ class ObjectRenderer:
     async def object_response(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
         # `estimate_work_bytes` is like `len`, but counts extra for many small fields, which are slow to
-        # convert. Jobs with the same `queue_name` run one at a time.
+        # convert. Calls with the same `queue_name` run one at a time.
         if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
             self.response_format.media_type != formats.PROTOBUF or self._resource.is_view
         ):
@@ -171,7 +171,7 @@ class ObjectRenderer:
         return HttpResponse(status, (("content-type", self.response_format.media_type),), body)
 
     async def write_response(self, obj: ApiObject, status: int = 200) -> HttpResponse:
-        """Returns the response with an object that a write has returned."""
+        """Returns the response to a write request. `obj` is the object that the store has returned."""
         # The store keeps managedFields in a compact encoding of its own. Clients need the standard FieldsV1.
         return await self.object_response(with_expanded_fields(obj).SerializeToString(), status)
 
@@ -184,6 +184,7 @@ class ObjectRenderer:
             pieces = formats.encode_list(
                 self.response_format, self.type, metadata, lambda: map(self.convert, items)
             )
+        # `max_encoded_length` is the size of the largest item, in bytes.
         is_slow = self.is_slow_to_render or max_encoded_length(items) > LARGE_OBJECT_BYTES
         return await self._call.send_body(self.response_format.media_type, pieces, is_slow=is_slow)
 

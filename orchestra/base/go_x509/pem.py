@@ -1,6 +1,6 @@
 """Finds the certificates in a caBundle, as Go's `CertPool.AppendCertsFromPEM` does.
 
-Text between the blocks, blocks of other types, and blocks that cannot be parsed are skipped.
+Text between the PEM blocks, blocks of other types than CERTIFICATE, and unparsable blocks are skipped.
 """
 
 import binascii

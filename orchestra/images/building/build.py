@@ -13,7 +13,7 @@ built for each kind. If the variants differ, they are joined in an OCI index. Ea
 kind of node, and a node pulls the entry that matches it.
 
 An `ImageTree` is a manifest with its `blobs` (the config, then the layers), or an index with its `images`.
-Its `with_target` sets the kind of node in its index entry. `settings` is the `config` member of an image's
+Its `with_target` sets the kind of node in its index entry. `settings` is the field `config` of an image's
 config, which has Env, Cmd, Labels and so on. `member`, `members` and `string_map` read a value from a JSON
 object, and check its type. A `workspace` has the build's scratch folder and cache, and its `report` shows a
 line to the user.
@@ -143,30 +143,31 @@ async def build_and_check(recipe: Recipe, workspace: BuildWorkspace) -> BuildRep
     # A plain script runs on any node, so an empty TargetCluster is enough.
     cluster = TargetCluster() if is_script else await recipe.find_cluster()
     # A command such as `python3.12 app.py` sets the version, whichever the node's python3 is.
-    named = re.fullmatch(r"(?:.*/)?python(3\.\d+)", "".join(contents.command[:1]))
-    python = recipe.python or (named[1] if named else "")
+    versioned_command = re.fullmatch(r"(?:.*/)?python(3\.\d+)", "".join(contents.command[:1]))
+    python = recipe.python or (versioned_command[1] if versioned_command else "")
     variants = await _build_variants(recipe._replace(python=python), contents, cluster, workspace)
     is_for_nodes = not (recipe.platforms or binary)
     image = _join_variants(variants, _FOR_NODES if is_for_nodes else {})
     # The index does not record the C library of a native binary, or the version given with --python. So a
     # node that lacks it still tries to run the image, and the user only gets a warning about that node.
     undeclared_needs = binary if recipe.base is None else None
-    if recipe.python and not named and any(each.binds_python for each in variants):
+    if recipe.python and not versioned_command and any(each.binds_python for each in variants):
         undeclared_needs = NodeTarget(_ANY_PLATFORM, recipe.python)
     warnings = await warnings_of(image, cluster.nodes, undeclared_needs)
     lacking = [each for each in cluster.nodes if each.target.python == NO_PYTHON]
     if lacking and contents.requirements and not (recipe.base or python or warnings):
         warnings.append(f"warning: there is no python3 on {names_of(lacking)}: install it, or use --base")
-    # The flags whose values were guessed from this machine, if no nodes are known.
+    is_index = bool(image.images)
+    # If no nodes are known, the values for these flags were taken from this machine.
     flags = []
-    if is_for_nodes and image.images:
+    if is_for_nodes and is_index:
         flags.append("--platform")
     if not python and variants[0].binds_python:
         flags.append("--python")
     if flags and not cluster.nodes:
         # `why_none` is a clause such as "the cluster has no nodes yet".
         workspace.report(f"{cluster.why_none}, so this machine stands in for them: see {' and '.join(flags)}")
-    targets = list(dict.fromkeys(each.built_for for each in variants)) if image.images else []
+    targets = list(dict.fromkeys(each.built_for for each in variants)) if is_index else []
     return BuildReport(image, variants[0].command, targets, warnings=warnings)
 
 
@@ -174,13 +175,13 @@ def _dockerfile(recipe: Recipe, workspace: BuildWorkspace) -> Path | None:
     """Returns the Dockerfile to build, or None if there is none or an option conflicts with it."""
     file = dockerfile_in(recipe.source) if recipe.builder != NO_BUILDER else None
     flags = {"--base": recipe.base, "--python": recipe.python, "--include": recipe.included}
-    other = next((name for name, value in {**flags, "a command": recipe.command}.items() if value), "")
-    if recipe.builder not in ("", NO_BUILDER) and (other or not file):
-        why = f"{other} does not go with it" if file else f"{recipe.source} has none"
+    conflicting = next((name for name, value in {**flags, "a command": recipe.command}.items() if value), "")
+    if recipe.builder not in ("", NO_BUILDER) and (conflicting or not file):
+        why = f"{conflicting} does not go with it" if file else f"{recipe.source} has none"
         raise BuildError(f"--builder={recipe.builder} builds a Dockerfile, and {why}")
-    if file and other:
-        workspace.report(f"{file} is not read, because {other} is given: the folder is sent as it is")
-    return None if other else file
+    if file and conflicting:
+        workspace.report(f"{file} is not read, because {conflicting} is given: the folder is sent as it is")
+    return None if conflicting else file
 
 
 async def _build_dockerfile(file: Path, recipe: Recipe, workspace: BuildWorkspace) -> BuildReport:
@@ -207,8 +208,8 @@ async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_list_source, recipe, workspace)
     # The paths in the image of the program, and of the script that it may run.
-    named = [posixpath.normpath(posixpath.join(f"/{_APP}", word))[1:] for word in command[:2]]
-    program = next((Path(each.source) for each in entries if each.name in named[:1]), None)
+    command_paths = [posixpath.normpath(posixpath.join(f"/{_APP}", word))[1:] for word in command[:2]]
+    program = next((Path(each.source) for each in entries if each.name in command_paths[:1]), None)
     binary = None
     needed = programs.platform_of_program(program) if program and program.is_file() else None
     if program and needed:
@@ -216,9 +217,9 @@ async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
             raise BuildError(f"{program} is built for {needed}, and does not run on {others[0]}")
         binary = NodeTarget(needed, libc=programs.libc_of_program(program))
     for each in entries:
-        if each.name in named and stat.S_ISREG(each.status.st_mode):
+        if each.name in command_paths and stat.S_ISREG(each.status.st_mode):
             # This finds an encoding or line ends that would make a script fail on Linux.
-            problem = programs.script_problem(Path(each.source), is_executed=each.name == named[0])
+            problem = programs.script_problem(Path(each.source), is_executed=each.name == command_paths[0])
             if problem:
                 workspace.report(f"warning: {each.source} {problem}")
     layers = await asyncio.gather(*(layer_of(each, workspace, began) for each in split_into_layers(entries)))
@@ -230,13 +231,14 @@ async def _build_variants(
 ) -> list[_Variant]:
     """Builds a variant for each kind of node.
 
-    A kind that cannot be built is only reported, unless the user has named the platforms, or all kinds fail.
+    If the build for a kind fails, the user is told and that kind is skipped. But if the user has named the
+    platforms, or if all kinds fail, this raises an error.
     """
     platforms = platforms_for(cluster.nodes, recipe.platforms)
     if contents.binary and not recipe.platforms:
-        own = contents.binary.platform
-        fitting = [each for each in platforms if each.architecture == own.architecture]
-        platforms = fitting if fitting and (recipe.base or contents.requirements) else [own]
+        binary_platform = contents.binary.platform
+        fitting = [each for each in platforms if each.architecture == binary_platform.architecture]
+        platforms = fitting if fitting and (recipe.base or contents.requirements) else [binary_platform]
     variants = []
     failures = []
     seen = set()
@@ -257,13 +259,13 @@ async def _build_variants(
         raise BuildError("\n".join(failures))
     for failure in failures:
         workspace.report(failure)
-    # These are the platforms whose variants need an exact Python version. If a node of one of them does not
-    # report its version, this machine's (LOCAL_PYTHON) has been assumed.
-    bound = {each.built_for.platform for each in variants if each.binds_python}
+    # If a node does not report its Python version, this machine's (LOCAL_PYTHON) has been assumed. That
+    # matters only on the platforms whose variants need an exact version.
+    exact_python_platforms = {each.built_for.platform for each in variants if each.binds_python}
     guessed = [
         each
         for each in cluster.nodes
-        if not each.target.python and build_platform_for(each.target.platform) in bound
+        if not each.target.python and build_platform_for(each.target.platform) in exact_python_platforms
     ]
     if guessed and not recipe.python:
         workspace.report(
@@ -281,8 +283,8 @@ def _install_target(
         return NodeTarget(node_kind.platform)
     settings = member(base, "config", dict)
     if not _uses_node_files(settings):
-        own = ".".join(_variables_of(settings).get("PYTHON_VERSION", "").split(".")[:2])
-        return NodeTarget(node_kind.platform, recipe.python or own)
+        base_python = ".".join(_variables_of(settings).get("PYTHON_VERSION", "").split(".")[:2])
+        return NodeTarget(node_kind.platform, recipe.python or base_python)
     return node_kind._replace(python="") if node_kind.python == NO_PYTHON else node_kind
 
 
@@ -364,8 +366,8 @@ def _list_source(
         if source.suffix == ".whl":
             return [], recipe.command, source
         name = f"{_APP}/{source.name}"
-        usual = ["python3", f"/{name}"] if source.suffix == ".py" else [f"/{name}"]
-        return [executable_entry(name, source)], recipe.command or usual, None
+        default_command = ["python3", f"/{name}"] if source.suffix == ".py" else [f"/{name}"]
+        return [executable_entry(name, source)], recipe.command or default_command, None
     source = source.resolve()
     if not (entries := entries_of(source, _APP, recipe.included)):
         raise BuildError(f"{recipe.source} is empty, or all of its files are ignored")

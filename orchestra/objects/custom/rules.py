@@ -48,9 +48,10 @@ def violations(
     status_only: bool,
     warnings: list[str],
 ) -> list[Violation]:
-    """Validates an object against its schema and its scale subresource. Warnings are added to `warnings`.
+    """Validates an object against its schema and its scale subresource.
 
-    `old` is None for a create. `status_only` is set for a write to the status subresource.
+    `old` is None for a create. `status_only` is set for a write to the status subresource. A CEL rule that
+    fails for a value that the update leaves unchanged is no violation: its message is appended to `warnings`.
     """
     document = _document_for_schema(new)
     errors = crd_version.schema.validate(
@@ -72,7 +73,7 @@ def _document_for_schema(obj: "custom.CustomObject") -> dict[str, Any]:
 
 
 def finalizer_warnings(new: "custom.CustomObject", old: "custom.CustomObject | None") -> list[Violation]:
-    """Warns about each new finalizer without a slash. For built-in kinds, such a finalizer is an error."""
+    """Warns about each added finalizer without a "/" in its name. Built-in kinds reject such a name."""
     # STANDARD_FINALIZERS are Kubernetes' own, such as "orphan", which need no slash.
     added = set(new.metadata.finalizers).difference(
         STANDARD_FINALIZERS, old.metadata.finalizers if old else ()

@@ -29,7 +29,8 @@ class JoinState(NamedTuple):
     # The node's name.
     name: str = ""
     # How the node joined: the id of its join token or, if it had none, the configured addresses of the
-    # masters, separated by commas. The agent compares it with its settings to notice a new join token.
+    # masters, separated by commas. If a master rejects the node's credentials, and the agent's settings now
+    # have a different token, the node joins again.
     joined_by: str = ""
     # Identifies the set of certificate authorities in ca.crt. A master sends it with each certificate.
     version: str = ""

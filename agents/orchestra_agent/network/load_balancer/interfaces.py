@@ -29,8 +29,8 @@ class Interfaces:
         with rtnetlink.Rtnetlink() as kernel:
             links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
-        # A directly connected network (`to`) has a route without a gateway (`via`). Default routes do not
-        # count, nor do the routes that Orchestra has added (`ip route show proto 79`).
+        # A route has a destination (`to`), a gateway (`via`) and an interface index (`link`). The route of a
+        # directly connected network has no gateway. Default routes and Orchestra's own routes do not count.
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))

@@ -74,6 +74,7 @@ class ServerCall:
         # If the method streams its requests and a frame holds exactly one small message, that message is kept
         # here, which avoids creating a MessageBuffer. It precedes all messages in the buffer.
         self._first_message: bytes | None = None
+        # The requests that have arrived but are not read yet. The buffer is falsy without a complete message.
         self._messages: MessageBuffer | None = None
         # Whether the caller has finished sending.
         self._has_request_ended = False
@@ -87,6 +88,7 @@ class ServerCall:
         self._closed = False
         # The code and the message that the handler has passed to `abort`.
         self._status: tuple[Code, str] | None = None
+        # The metadata that the handler wants to send with the status.
         self._trailing: Metadata = ()
         self._deadline: asyncio.TimerHandle | None = None
 
@@ -233,7 +235,7 @@ class ServerCall:
             sender.send_data(stream, data)
             sender.send_headers(stream, trailers, end=True)
         else:
-            # This sends the headers, the data and the trailers in one faster step.
+            # `respond` sends the headers, the data and the trailers, and is faster than three separate calls.
             sender.respond(stream, grpc_headers.DEFAULT_RESPONSE_BLOCK, data, trailers)
         self._close_after_response()
 

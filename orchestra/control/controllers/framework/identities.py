@@ -7,7 +7,7 @@ An `Author` is a user name with its groups:
 - `controller_author(NAME)` is `system:serviceaccount:kube-system:NAME`.
 - CONTROLLER_MANAGER is `system:kube-controller-manager`.
 - API_SERVER is `system:apiserver`.
-- EXEMPT is also `system:apiserver`, but admission webhooks are not called for its writes.
+- EXEMPT is also `system:apiserver`, but its writes bypass admission webhooks and admission policies.
 """
 
 from collections.abc import Mapping
@@ -17,8 +17,8 @@ from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEM
 
 # By the controller's name in `manager.py`.
 _AUTHORS: Final[Mapping[str, Author]] = {
-    # The writes of these controllers bypass webhooks, because the recovery from a node's failure depends on
-    # them. docs/webhooks.md lists them.
+    # These controllers are exempt because the recovery from a node's failure depends on their writes.
+    # docs/webhooks.md lists them.
     "node-lifecycle": EXEMPT,
     "taint-eviction": EXEMPT,
     "endpointslice": EXEMPT,
@@ -37,6 +37,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "local-apiservice": API_SERVER,
     "storageclass": API_SERVER,
     "system-objects": API_SERVER,
+    # In Kubernetes, a controller manager makes these writes.
     "serviceaccount-token": CONTROLLER_MANAGER,
     "attributes-class": controller_author("volumeattributesclass-protection-controller"),
     "certificate-signer": controller_author("certificate-controller"),
@@ -44,6 +45,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "daemonset": controller_author("daemon-set-controller"),
     "garbage-collector": controller_author("generic-garbage-collector"),
     "horizontal-pod-autoscaler": controller_author("horizontal-pod-autoscaler"),
+    # Removes the Job tracking finalizer from pods that no Job tracks any more.
     "job-stray-pods": controller_author("job-controller"),
     "load-balancer": controller_author("service-controller"),
     "persistentvolume": controller_author("persistent-volume-binder"),

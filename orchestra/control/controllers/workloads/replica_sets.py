@@ -68,7 +68,7 @@ class ReplicasReconciler:
         self._clock = context.clock
         # Makes the writes, and remembers them until the informers' caches show them.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
-        # Finds, adopts and releases the owners' pods. It has the informers of both kinds.
+        # Finds, adopts and releases the owners' pods. It has the informers of the owners and of the pods.
         self._dependents = Dependents(context, kind, POD, self.queue, self._writes, is_relevant_pod_change)
         self._owners = self._dependents.owners
         self._pods = self._dependents.cache
@@ -103,11 +103,12 @@ class ReplicasReconciler:
             self._backoff.set_held(owner, plan.held)
         changes = await self._control.apply(owner, plan.actions)
         failure = None
-        has_delayed_replacements = state.round > 0
+        # `round` is the number of back-off waits that have begun.
+        has_backed_off = state.round > 0
         if changes.error is not None and not is_namespace_terminating(changes.error):
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
-        elif has_delayed_replacements and not plan.complete:
+        elif has_backed_off and not plan.complete:
             # The owner still lacks ready pods, so it gets the condition ReplicaFailure with the reason
             # "BackOff". `state.cause` says why the most recent pod has ended.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
@@ -130,9 +131,9 @@ class ReplicasReconciler:
         """Collects the input of the plan. If possible, active pods are only counted and not read."""
         counted = self._pod_counter.count(owner.metadata.uid, inactive_max=replica_sets.PODS_PER_STEP)
         if counted is not None:
-            # All of the owner's pods have the same labels, so the informer's indexes could count the active
-            # ones. The counts suffice if no pod has to be deleted, released or adopted, and none has to wait
-            # for minReadySeconds.
+            # The owner's pods are *uniform*: all have the same labels. So the informer's indexes could count
+            # the active ones. The counts suffice if no pod has to be deleted, released or adopted, and none
+            # has to wait for minReadySeconds.
             uniform_counts, inactive = counted
             if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
                 owner
@@ -207,7 +208,7 @@ class ReplicasReconciler:
     def _can_postpone(self, owner: ReplicaSetLike, status: replica_sets.ReplicasStatus) -> bool:
         """Whether a status write may be postponed: only counts differ, and no rollout depends on them."""
         controller = controller_of(owner.metadata)
-        sets = self._owners.by_index(BY_CONTROLLER, controller.uid) if controller else ()
+        siblings = self._owners.by_index(BY_CONTROLLER, controller.uid) if controller else ()
         # A Deployment is in a rollout while more than one of its ReplicaSets has or wants pods.
-        is_rolling = sum(1 for each in sets if each.spec.replicas or each.status.replicas) > 1
+        is_rolling = sum(1 for each in siblings if each.spec.replicas or each.status.replicas) > 1
         return not is_rolling and replica_sets.is_only_progress(owner.status, status)

@@ -70,7 +70,6 @@ class CertificateIssuer:
     edge: the informers, settings and store that all controllers for Ingresses and Gateways share.
     connect: opens a session with the ACME server.
     resolve: looks up the IP addresses of a host name.
-    status_changed: an attribute that holds a callback, for each Secret whose entry in `statuses` changes.
     """
 
     def __init__(
@@ -91,9 +90,10 @@ class CertificateIssuer:
         # Remembers this reconciler's writes, so that a reconcile can wait until the informer has seen them.
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
         # The namespace that owns each host. The records are persisted in the cluster's store, and `scope`
-        # keeps them apart from other records.
-        self._owners = RecordStore(self._objects, scope="holders")
+        # is part of their keys there.
+        self._owner_records = RecordStore(self._objects, scope="holders")
         settings = edge.context.settings.acme
+        # `AcmeOrders` calls back into this object: it uses `wanted`, `enqueue` and `store`.
         self._orders = None if settings is None else AcmeOrders(edge, settings, self, connect, resolve)
         # The Secrets whose order task is running.
         self._ordering: set[SecretKey] = set()
@@ -102,11 +102,12 @@ class CertificateIssuer:
         # The Secrets that need a certificate from the ACME server.
         self.wanted: dict[SecretKey, WantedCertificate] = {}
         self.statuses: dict[SecretKey, CertificateStatus] = {}
+        # Called with each Secret whose entry in `statuses` is added or changed.
         self.status_changed: Callable[[SecretKey], None] = lambda key: None
 
     async def start(self) -> None:
         """Loads the stored records, and starts the background tasks. Raises: ApiError."""
-        await self._owners.load()
+        await self._owner_records.load()
         self._tasks.start("clock", self._follow_clock)
         if self._orders is not None:
             await self._orders.load()
@@ -195,7 +196,7 @@ class CertificateIssuer:
     async def _reconcile_secret(self, key: SecretKey) -> tuple[CertificateStatus | None, int | None]:
         """Returns the Secret's status (or None), and the Unix time of its next reconcile (or None)."""
         secret_requesters = self._requesters.requesters_of(key)
-        now = self._owners.now()
+        now = self._owner_records.now()
         namespace, secret_name = key
         # `desired.secrets` has the hosts that a requester wants, by the name of the Secret.
         hosts = sorted({host for each in secret_requesters for host in each.desired.secrets[secret_name]})
@@ -206,10 +207,12 @@ class CertificateIssuer:
         # the second call, further down, when it is known whether they can get a certificate.
         await self._assign_owners(namespace, hosts, can_issue=lambda host: False)
         secret, current, is_managed = self._read(key)
-        named = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
-        status = CertificateStatus(secret_name, named, issuer=self._issuer_name(issuer) if is_managed else "")
+        status_hosts = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
+        status = CertificateStatus(
+            secret_name, status_hosts, issuer=self._issuer_name(issuer) if is_managed else ""
+        )
         if current is not None:
-            covered = tuple(sorted(current.hosts.intersection(named))) if is_managed else named
+            covered = tuple(sorted(current.hosts.intersection(status_hosts))) if is_managed else status_hosts
             # `begins` and `expires` are the certificate's notBefore and notAfter.
             status = CertificateStatus(secret_name, covered, current.issuer, current.begins, current.expires)
         if problem := self._secret_problem(key, secret, is_managed, issuer, len(hosts)):
@@ -242,7 +245,8 @@ class CertificateIssuer:
         if decision.order:
             # A certificate has just been signed or is being ordered, and another reconcile follows when it is
             # written or the order ends. Keep the previous status until then, so that users still see why the
-            # last attempt failed. During an ACME order, do so only if its other fields are still correct.
+            # last attempt failed. During an ACME order, do so only if it differs from the new status in no
+            # more than `next` and `problem`.
             previous = self.statuses.get(key)
             is_same = previous is not None and (
                 previous._replace(next=status.next, problem=status.problem) == status
@@ -250,6 +254,7 @@ class CertificateIssuer:
             return (previous if issuer == CLUSTER or is_same else status), None
         requeue_time = decision.next_at
         if any(each != namespace for each in owners.values()):
+            # Poll, because no watch event shows when the other namespace gives up its host.
             requeue_time = min(requeue_time or now + _POLL_SECONDS, now + _POLL_SECONDS)
         return status._replace(
             next=decision.next_at, problem=desired_certificates.summarize([*problems, *decision.problems])
@@ -264,11 +269,11 @@ class CertificateIssuer:
         certify it. The records in memory are updated before this coroutine first yields to the event loop, so
         two reconciles cannot give a host to different namespaces.
         """
-        owners = {host: self._requesters.owner(host, namespace, self._owners) for host in hosts}
-        issued = {host for host in hosts if owners[host] == namespace and can_issue(host)}
-        now = self._owners.now()
-        changed_records = self._requesters.owner_changes(namespace, owners, issued, self._owners, now)
-        await self._owners.write(changed_records)
+        records = self._owner_records
+        owners = {host: self._requesters.owner(host, namespace, records) for host in hosts}
+        issuable = {host for host in hosts if owners[host] == namespace and can_issue(host)}
+        changes = self._requesters.owner_changes(namespace, owners, issuable, records, records.now())
+        await records.write(changes)
         return owners
 
     def _issuer_name(self, issuer: str) -> str:
@@ -322,7 +327,7 @@ class CertificateIssuer:
 
         A certificate that is not valid yet was signed while the clock was wrong, and is replaced too.
         """
-        now = self._owners.now()
+        now = self._owner_records.now()
         if current and secret and current.hosts == hosts and secret.data.get("ca.crt") == authority.root:
             renewal = plan.renewal_time(current)
             if current.begins <= now < renewal:
@@ -381,7 +386,10 @@ class CertificateIssuer:
         self.queue.add(key)
 
     async def store(self, key: SecretKey, issuer: str, chain: bytes, private_key: bytes) -> bool:
-        """Writes an ordered certificate. Returns False if it is no longer wanted. Raises: ApiError."""
+        """Writes an ACME certificate to its Secret. Returns False if it is no longer wanted there.
+
+        Raises: ApiError.
+        """
         await self._writes.wait_until_cached(key, self._secrets)
         secret, _, is_managed = self._read(key)
         if not is_managed or key not in self.wanted:

@@ -1,10 +1,10 @@
 """Answers the dashboard's gRPC call Insight.History, with only what the caller has permission to see.
 
-The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster. The history has a
-"series" of resource usage samples for each subject, and one "timeline" of "marks": records of Events, changes
-of objects, rollouts and failovers. A failover is the loss or return of a node, or a new leading master (the
-control plane process that runs the controllers). A mark's `subject` is the object that it is about, and its
-`application` is the top-level workload to which that object belongs. Times are seconds since the Unix epoch.
+The "subject" of a query is a pod, a workload, a node, a namespace, or the whole cluster (`CLUSTER`). The
+history has a "series" of resource usage samples for each subject, and one "timeline" of "marks": records of
+Events, changes of objects, rollouts and failovers. A failover is the loss or return of a node, or a change of
+the leader among the masters (the control plane servers). A mark's `subject` is the object that it is about,
+and its `application` is the top-level workload to which that object belongs. Times are Unix times in seconds.
 
 `yield_if_due(for_response=True)` lets other tasks run if API responses have taken too much time in this event
 loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.
@@ -48,10 +48,10 @@ async def query_history(
     response = pb.HistoryResponse(begins=max(history.begins, now - KEPT_SECONDS), now=now)
     subject: SeriesSubject = name.kind, name.namespace, name.name
     # A series' key has no API group. Without this check, a custom kind named "Deployment" would get the
-    # series of an apps/v1 Deployment. `name.workload` is set only for the built-in workload kinds.
-    is_measured = not name.group or name.workload is not None
+    # series of an apps/v1 Deployment. `name.workload` is None unless the kind is a built-in workload kind.
+    can_have_series = not name.group or name.workload is not None
     read_usage = Attributes("list", "metrics.k8s.io", "pods" if namespace else "nodes", namespace)
-    series = history.series.get(subject) if is_measured else None
+    series = history.series.get(subject) if can_have_series else None
     if series is not None and await permissions.has(read_usage):
         _add_samples(response.samples, await lifetimes.samples(series, namespace, since, until))
     is_aggregate = is_namespace or subject == CLUSTER
@@ -68,8 +68,10 @@ async def query_history(
         # A failover may explain the history of any subject, so it is included even if it is about something
         # else. The exception is that one node's history does not show the loss or return of another node.
         is_leader_change = not about.name
-        is_background = mark.type == pb.Mark.FAILOVER and (name.kind != kinds.NODE.kind or is_leader_change)
-        is_allowed = (is_relevant or is_background) and await _may_see(
+        is_relevant_failover = mark.type == pb.Mark.FAILOVER and (
+            name.kind != kinds.NODE.kind or is_leader_change
+        )
+        is_allowed = (is_relevant or is_relevant_failover) and await _may_see(
             mark, objects.kinds, permissions, namespace
         )
         # `is_current` is false for a mark from a namespace that has since been deleted.
@@ -100,6 +102,7 @@ async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermiss
     if kind is None:
         # The CustomResourceDefinition is gone, so its plural name is unknown. Only a wildcard rule can match.
         return await permissions.has(Attributes("list", mark.subject.group, "*", scope))
+    # `may_list` itself ignores the namespace for a cluster-scoped kind.
     return await permissions.may_list(kind, namespace)
 
 

@@ -1,4 +1,4 @@
-"""Field documentation for the nested messages of a pod's status.
+"""Field documentation for a pod's status and the messages nested in it.
 
 `orchestra explain` and the OpenAPI documents show these texts. The outer keys name protobuf messages, which
 are the API's types. The inner keys name fields, and "" stands for the message itself. `spec.py` has the other

@@ -42,10 +42,10 @@ def check_rules(errors: FieldErrors, root: SchemaNode, path: str, budget: Valida
     total = sum(cost for cost, _ in check.costs)
     if total > SCHEMA_COST_MAX:
         scope = "for entire OpenAPIv3 schema"
-        for cost, field_path in sorted(check.costs, key=lambda entry: -entry[0])[:_REPORTED_MAX]:
+        for cost, expression_path in sorted(check.costs, key=lambda entry: -entry[0])[:_REPORTED_MAX]:
             if cost >= SCHEMA_COST_MAX // 100:
                 errors.forbidden(
-                    field_path, f"contributed to estimated rule cost total exceeding cost limit {scope}"
+                    expression_path, f"contributed to estimated rule cost total exceeding cost limit {scope}"
                 )
         what = f"x-kubernetes-validations estimated rule cost total {scope}"
         errors.forbidden(path, _over_budget_message(what, total, SCHEMA_COST_MAX))
@@ -100,8 +100,8 @@ class _RuleChecker:
     ) -> None:
         is_root = node is self._root
         # The CEL type of the rule's variable `self`.
-        of_type = self_type(node, is_root)
-        if of_type is None:
+        cel_type = self_type(node, is_root)
+        if cel_type is None:
             self._errors.forbidden(
                 path, "rules need a schema that states the type of the value, and of its items"
             )
@@ -109,7 +109,8 @@ class _RuleChecker:
         if max_count is None:
             # No size limit is declared, so use the worst case: how often the shortest JSON of this type, plus
             # a comma, fits into the largest allowed request.
-            max_count = cel.REQUEST_BYTES_MAX // (of_type.min_json_size + 1)
+            max_count = cel.REQUEST_BYTES_MAX // (cel_type.min_json_size + 1)
+        # `rule_path` is `path` with the rule's index, such as `x-kubernetes-validations[0]`.
         for rule_path, compiled in with_paths(path, compiled_rules(node, is_root, self._budget)):
             # The entry of x-kubernetes-validations as the user wrote it. `compiled.program` is compiled from
             # its `rule`, and `compiled.message` from its `messageExpression`.
@@ -132,15 +133,15 @@ class _RuleChecker:
         self, program: cel.Program | str, text: str, path: str, field: str, max_count: int
     ) -> None:
         """Checks one expression. `program` is the error message if the expression has failed to compile."""
-        field_path = f"{path}.{field}"
+        expression_path = f"{path}.{field}"
         if isinstance(program, str):
-            self._errors.invalid(field_path, text, program)
+            self._errors.invalid(expression_path, text, program)
             return
         cost = program.estimated_cost * max_count
-        self.costs.append((cost, field_path))
+        self.costs.append((cost, expression_path))
         if cost > RULE_COST_MAX:
             self._errors.forbidden(
-                field_path, _over_budget_message(f"estimated {field} cost", cost, RULE_COST_MAX)
+                expression_path, _over_budget_message(f"estimated {field} cost", cost, RULE_COST_MAX)
             )
 
     def _check_old_self(self, compiled: CompiledValidationRule, path: str, uncorrelatable_path: str) -> None:

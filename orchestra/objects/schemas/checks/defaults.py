@@ -64,8 +64,8 @@ def check_defaults(
 def _check_metadata_default(errors: FieldErrors, default: Any, path: str, metadata_path: Path) -> None:
     """Checks a default in an embedded resource's metadata, by validating a minimal resource that has it."""
     resource = default
-    for step in reversed(metadata_path):
-        resource = [resource] if isinstance(step, int) else {step: resource}
+    for key in reversed(metadata_path):
+        resource = [resource] if isinstance(key, int) else {key: resource}
     if violations := embedded_violations({"apiVersion": "v1", "kind": "Any", **resource}):
         errors.invalid(path, default, f"must result in valid metadata: {violations[0]}")
 
@@ -75,10 +75,11 @@ def _check_no_unknown_fields(errors: FieldErrors, node: SchemaNode, path: str) -
     pruner = Pruner(quiet=False)
     # A deep copy, in which a float such as 1.0 becomes an integer.
     copy = normalized(node.default)
+    keep_unknown = node.preserves_unknown  # x-kubernetes-preserve-unknown-fields
     if type(copy) is dict:
-        pruner.prune_object(node, copy, _DEFAULT_PATH, node.preserves_unknown, node.is_embedded_resource)
+        pruner.prune_object(node, copy, _DEFAULT_PATH, keep_unknown, is_resource=node.is_embedded_resource)
     elif type(copy) is list:
-        pruner.prune_list(node, copy, _DEFAULT_PATH, node.preserves_unknown)
+        pruner.prune_list(node, copy, _DEFAULT_PATH, keep_unknown)
     unknown = [
         problem
         for problem in pruner.problems
@@ -95,10 +96,10 @@ def _is_in_metadata(node: SchemaNode | None, path: Path) -> bool:
 
     `path` is a flat tuple of keys and list indexes, of which the first is "default".
     """
-    for step in path[1:]:
-        if node is None or (node.is_embedded_resource and step == "metadata"):
+    for key in path[1:]:
+        if node is None or (node.is_embedded_resource and key == "metadata"):
             return node is not None
-        node = node.items if isinstance(step, int) else node.child(step)
+        node = node.items if isinstance(key, int) else node.child(key)
     return False
 
 

@@ -54,7 +54,8 @@ _ATTEMPTS_MAX: Final = 64
 
 # The credentials to write, and those to remove.
 CredentialChange = tuple[Sequence[pb.Credential], Sequence[pb.Credential]]
-# A transaction has at most 128 operations, and one of them writes the key `store_layout.CHANGES`.
+# The limit on the credentials in one transaction. A transaction has at most 128 operations, and one of them
+# writes the key `store_layout.CHANGES`.
 _CHANGED_MAX: Final = 127
 
 
@@ -99,7 +100,7 @@ class CredentialCache:
         self._clock = clock
         # The store revision that the cache reflects.
         self._revision = 0
-        # Set and replaced whenever `_revision` advances.
+        # Whenever `_revision` advances, this event is set to wake its waiters, and a new one takes its place.
         self._advanced = asyncio.Event()
         self._writing = asyncio.Lock()
         # The changes that wait to be written, as an ordered set.
@@ -189,7 +190,7 @@ class CredentialCache:
         return revision
 
     async def wait_ready(self) -> None:
-        """Waits until this master has the newest keys, and so can issue credentials. Raises: ApiError."""
+        """Waits until this master has the newest keyring, and so can issue credentials. Raises: ApiError."""
         await self.catch_up()
         await self.keys.wait_ready()
 
@@ -326,7 +327,7 @@ class CredentialCache:
         """Runs `_confirm_trust` after each change of the Trust record, until it is cancelled."""
         keys = self.keys
         backoff = Backoff(*_RETRY_MS)
-        logged = ""
+        last_logged_error = ""
         # The stage OPEN means that the cluster enforces no access control yet.
         await keys.wait_until(lambda: keys.trust.stage != pb.OPEN)
         while True:
@@ -334,9 +335,9 @@ class CredentialCache:
             try:
                 await self._confirm_trust()
             except OrchestraError as error:
-                if str(error) != logged:
-                    logged = str(error)
-                    log.info("cannot confirm the cluster's keys yet", why=logged)
+                if str(error) != last_logged_error:
+                    last_logged_error = str(error)
+                    log.info("cannot confirm the cluster's keys yet", why=last_logged_error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
             else:
                 backoff.reset()
@@ -355,8 +356,8 @@ class CredentialCache:
         # `trust.encrypted` lists the resource types that are encrypted at rest. Items are never removed, so
         # the length identifies the version of the list.
         encrypted = len(keys.trust.encrypted)
-        # A master confirms only what is on its disk. If it serves requests in several processes, it also
-        # waits until all of them use this version of the Trust record.
+        # A master reports these values only after it has saved them. If it serves requests in several
+        # processes, it also waits until all of them use this version of the Trust record.
         await keys.save()
         if keys.wait_for_processes is not None:
             await keys.wait_for_processes(keys.trust.version)

@@ -1,8 +1,7 @@
 """`Attributes`: a request as webhooks and admission policies see it, like Kubernetes' type of this name.
 
-An admission policy is a ValidatingAdmissionPolicy. `reviewing.py` builds an `Attributes` for each request
-that a webhook or a policy may match. It provides the request's objects as JSON, and the fields of the
-AdmissionRequest.
+`reviewing.py` builds an `Attributes` for each request that a webhook or a policy (ValidatingAdmissionPolicy)
+may match. It provides the request's objects as JSON, and the fields of the AdmissionRequest.
 
 A "form" (a `Resource`) is a kind in one API version, such as HorizontalPodAutoscaler in `autoscaling/v1`.
 All forms of a kind serve the same objects. `form.stored` is the `Kind` that they share, which describes the
@@ -47,7 +46,7 @@ CONNECT: Final = "CONNECT"
 
 
 async def _already_current() -> None:
-    """The default for `Attributes.check_preconditions`, for a request that uses no cached objects."""
+    """The default for `Attributes.check_preconditions`, which checks nothing."""
 
 
 class ObjectType(NamedTuple):
@@ -95,8 +94,8 @@ class Attributes:
     warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
     # The event loop time by which all of the request's webhooks must have responded.
     webhook_deadline: float = math.inf
-    # Called with the object that a mutating webhook has patched. It replaces both the object that will be
-    # written and `obj`. `reviewing.py` sets this callback. Raises: BadRequest.
+    # Called with the object that a mutating webhook has patched. The request continues with that object, and
+    # `obj` is updated too. `reviewing.py` sets this callback. Raises: BadRequest.
     set_object: Callable[[Any], None] = field(init=False)
     # Checks that `snapshot` and the objects from `lookups`, which come from caches, are current. Otherwise it
     # raises an exception that restarts the write. It is awaited before any webhook is called.
@@ -159,15 +158,15 @@ class Attributes:
         if cached is None or cached[0] is not obj:
             if self.subresource_type is None:
                 [converted] = await self.convert([obj], form)
-                shown = await run_in_thread_if_long(self.is_large, partial(document_of, form, converted))
+                document = await run_in_thread_if_long(self.is_large, partial(document_of, form, converted))
             else:
                 # `served_json` returns exactly the fields that Kubernetes' API server would write.
-                shown = {
+                document = {
                     "apiVersion": self.subresource_type.api_version,
                     "kind": self.subresource_type.kind,
                     **served_json(obj),
                 }
-            cached = self._documents[form, is_old] = obj, shown
+            cached = self._documents[form, is_old] = obj, document
         return cached[1]
 
     async def replace_object(self, form: Resource, document: Any, *, is_long: bool = False) -> None:
@@ -196,8 +195,9 @@ class Attributes:
         if self.subresource_type is None and not form.stored.is_built_in:
             # Convert a custom object back to the apiVersion of `self.obj`, in which the write continues.
             # `named` finds the form with this apiVersion and kind.
-            own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
-            obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])
+            original_form = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
+            if original_form.api_version != form.api_version:
+                obj = copy_of((await self.convert([obj], original_form))[0])
         await run_in_thread_if_long(is_long, partial(self.set_object, obj))
 
     def admission_request(self, form: Resource) -> Json:

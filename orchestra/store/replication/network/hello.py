@@ -49,8 +49,8 @@ async def ask_hello(
     """Calls Hello at all addresses concurrently, and returns the response or the error of each.
 
     A member of a cluster other than `cluster` answers with PreconditionFailed; "" accepts any cluster.
-    `member` is a Raft member id that the request carries but the server does not use. `tls` returns the TLS
-    settings for an address, or None for plain text.
+    `member` is sent in the request, but the server ignores it. `tls` returns the TLS settings for an address,
+    or None for plain text.
     """
     request = pb.HelloRequest(cluster=cluster, member=member)
     answers = await asyncio.gather(*(_ask(address, request, timeout_seconds, tls) for address in addresses))

@@ -46,7 +46,7 @@ class PidNamespaces(Serializable):
     def __init__(self, program: str) -> None:
         # The path of the pause program, or "" if there is none for this CPU architecture.
         self.program = program
-        # A file descriptor of the spawner's own PID namespace, to return to.
+        # A file descriptor of the spawner's own PID namespace, which `entered` restores at its end.
         self.own = -1
         # The pid of a pause process that was started in advance for the next container, or 0. It saves that
         # container the time of a start, and uses only 12 kB of memory while it waits.
@@ -118,7 +118,7 @@ class PidNamespaces(Serializable):
             if self.no_network >= 0:
                 stack.enter_context(_restoring_network_namespace())
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
-            return pause.start(self.program, child.run_pause)
+            return pause.start(self.program, fallback=child.run_pause)
 
     def _start_in(self, users: UserNamespace) -> int:
         def enter() -> None:

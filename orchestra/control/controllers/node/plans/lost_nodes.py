@@ -51,7 +51,7 @@ class LostNodes:
         heappush(self._deadlines, (until_ns, name))
 
     def pop_overdue(self, now_ns: int) -> list[str]:
-        """Removes the deadlines that have passed, and returns their nodes for the caller to check again."""
+        """Removes the deadlines that have passed, and returns their nodes, which may have connected since."""
         names = []
         while self._deadlines and self._deadlines[0][0] <= now_ns:
             names.append(heappop(self._deadlines)[1])

@@ -51,7 +51,8 @@ T = TypeVar("T")
 class DaemonRollout:
     """The state of one generation of a DaemonSet on all nodes.
 
-    It stores at most one plan, one timer and one back-off state for each node.
+    It stores at most one plan, one timer and one back-off state for each node. A timer is the time at which
+    the plan becomes stale by itself, for example because a back-off wait ends.
     """
 
     def __init__(self, daemon: DaemonSetGeneration, nodes: Iterable[str]) -> None:
@@ -76,11 +77,12 @@ class DaemonRollout:
         # For nodes in a back-off whose plan is `in_update` or has an `outdated` pod: why the last pod there
         # ended. The status reports one of these causes.
         self._causes: dict[str, str] = {}
-        # A sorted list of (time at which a plan becomes stale, node), and the same times by node.
+        # The timers as a sorted list of (time, node), and the same times by node.
         self._timers: list[tuple[int, str]] = []
         self._timer_of: dict[str, int] = {}
 
     def __len__(self) -> int:
+        """Returns the number of nodes that have a stored plan."""
         return len(self._plans)
 
     def mark_stale(self, name: str) -> None:
@@ -209,8 +211,8 @@ class DaemonRollout:
             numberMisscheduled=0,
             numberReady=0,
         )
-        for name, count in self._counts.items():
-            setattr(new, name, count)
+        for field_name, count in self._counts.items():
+            setattr(new, field_name, count)
         if failure is None and self._causes:
             # A back-off is reported as a failure with the reason BackOff.
             cause = next(iter(self._causes.values()))
