@@ -51,6 +51,7 @@ class Stream:
         self._closed = False
 
     def _begin(self, endpoint: Endpoint, call: Any) -> None:
+        # The endpoint counts its calls in flight.
         endpoint.call_began()
         call.add_done_callback(endpoint.call_ended)
         self._endpoint = endpoint
@@ -156,7 +157,7 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._call = None
         if not isinstance(failed, Unavailable | DeadlineExceeded):
             self._closed = True
-            # If the master's release predates custom resources, this rewords its error. Others are unchanged.
+            # A master that predates custom resources rejects them with an obscure error, which this rewords.
             raise explain_old_master_error(failed)
         await self._reconnect(failed)
 
@@ -226,8 +227,8 @@ class LogStream(Stream):
         super().__init__(connection)
         self._request = request
         self._limit = request.options.limit_bytes if request.options.HasField("limit_bytes") else None
-        # `request.options.position` is an opaque place in the log, at which a new call would start.
-        # The bytes yielded in total, and those yielded after that position.
+        # The bytes yielded in total, and those yielded after the resume position. That position is
+        # `request.options.position`: an opaque place in the log, at which a new call would start.
         self._yielded = 0
         self._yielded_since_position = 0
         # The bytes after that position that the current call has received. After a reconnect the first
@@ -242,6 +243,7 @@ class LogStream(Stream):
     async def __anext__(self) -> bytes:
         while not self._closed:
             if self._attempts is None:
+                # The position is empty until a chunk of the log has supplied one.
                 self._attempts = self._connection.attempts(limited=not self._request.options.position)
             if self._call is None:
                 endpoint = await self._wait_for_master(self._attempts)

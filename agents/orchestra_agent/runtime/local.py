@@ -3,16 +3,16 @@
 The spawner is a separate process that is the parent of every container, and outlives the agent. An agent of
 another version upgrades it in place when it connects. If that fails, the agent works with the older spawner,
 so this module supplies defaults for the keys that older replies lack. `spawner.protocol` documents each key,
-and `contract.Runtime` each method. Requests and keys keep the names that released spawners know. Among them,
-"given" is the list of file descriptors that came with a reply, and "renew" is the upgrade.
-`SpawnerClient.call` awaits a request's reply, and `post` expects none.
+and `contract.Runtime` each method. Requests and keys cannot be renamed, because older spawners use them. The
+key "given" has the file descriptors that came with a reply. `SpawnerClient.call` awaits a request's reply,
+and `post` expects none. `RuntimeLost` means that the connection to the spawner has closed.
 
 The node's "lease" is not a Lease object, but the time until which the control plane promises not to start the
 node's pods elsewhere. A pod with the annotation `orchestra.dev/at-most-one: "true"` is "leased": the spawner
 kills it when the lease expires, so that it never runs at the same time as its replacement. The expiry
 (`lease_ns`, `until_ns`) is on CLOCK_BOOTTIME, whereas a container's `started_ns` counts from the Unix epoch.
 
-Unlike in Kubernetes, a container may have no image, and then runs a program from the node's own files. On a
+Unlike in Kubernetes, a container may have no image, and then runs a program from the node's file system. On a
 machine that does not allow Linux namespaces, the spawner runs containers as plain processes.
 """
 
@@ -73,9 +73,11 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 #   propagates      whether it understands mount propagation and mount options
 #   why_no_users    why pods cannot have user namespaces, or "" if they can
 #   read_only       why the node has no overlayfs, without which root file systems are read-only; or ""
+#   stacks_layers   whether a container's image may have several layers
 #   groups          the version of cgroups, or 0 without them
 #   groups_missing  why cgroups or some of their controllers are missing
 #   groups_lacking  the names of the missing cgroup controllers
+#   lease_ns        when the node's lease expires
 _LIST_DEFAULTS: protocol.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
@@ -103,7 +105,8 @@ class LocalRuntime:
         self._can_confine = False
         self._can_propagate_mounts = False
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
-        # this path to open hostPath volumes as the agent sees them, and to repeat the node's unmounts.
+        # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
+        # unmounted on the node, so that it can unmount its own copy.
         self._agent_proc = os.path.realpath("/proc/self") if is_host_root() else ""
         # Descriptors of the spawner's root directory and mount namespace; empty if it has none of its own.
         self._root_fds: list[int] = []
@@ -152,18 +155,19 @@ class LocalRuntime:
         """
         program = await asyncio.to_thread(spawner_program)
         try:
-            build = (await self._client.call("version"))["build"]
+            running_checksum = (await self._client.call("version"))["build"]
         except RuntimeLost:
             raise
         except RuntimeFailure as error:
             log.warning("the spawner is too old to be upgraded: its containers are restarted", why=error)
             await self.close(stop=True)
             return None
-        # `program` is the command line of this version's spawner. `build` is the running spawner's checksum.
-        new_code_checksum = program[-1]
-        if build == new_code_checksum:
+        # `program` is the command line of this version's spawner. It ends with a checksum of that code.
+        new_checksum = program[-1]
+        if running_checksum == new_checksum:
             return self
         try:
+            # "renew" makes the spawner execute `program` in place of itself.
             await self._client.call("renew", program=program)
         except RuntimeLost:
             # This is success: the connection closes when the spawner executes the new code.
@@ -208,10 +212,9 @@ class LocalRuntime:
     # -- pods and containers ---------------------------------------------------------------------
 
     async def open_sandbox(self, spec: SandboxSpec) -> None:
-        if spec.user_ids and self.unsupported.user_namespaces:
-            raise RuntimeFailure(
-                f"cannot make a user namespace for hostUsers: false: {self.unsupported.user_namespaces}"
-            )
+        why_unsupported = self.unsupported.user_namespaces
+        if spec.user_ids and why_unsupported:
+            raise RuntimeFailure(f"cannot make a user namespace for hostUsers: false: {why_unsupported}")
         await self._client.call(
             "open",
             pod=spec.pod,
@@ -272,7 +275,8 @@ class LocalRuntime:
                 agent=self._agent_proc,
                 # A running container whose PID namespace this one joins, or "".
                 beside=spec.target,
-                # `base` is "image" for the image in `layers`. Its other values use the node's files instead.
+                # `base` is "image" if the root file system is the image in `layers`. With "node", "live" or
+                # "programs", it is made from the node's file system.
                 base=spec.root.base,
                 layers=spec.root.layers,
                 # If `base` is "programs", the container sees only these paths of the node, which hold its
@@ -444,8 +448,8 @@ class LocalRuntime:
         HTTP/2 frames, since the spawner has no gRPC library. `tls` has the server's name and the paths of the
         CA bundle, the certificate and the key, or is empty for plain text.
 
-        The spawner keeps the call open for `hold_s`. If it breaks earlier, the control plane knows that the
-        whole machine has gone down. Returns False if the spawner is too old to keep it open.
+        The spawner keeps the call open for `hold_s`. If the call breaks earlier, the control plane concludes
+        that the whole machine has gone down. Returns False if the spawner is too old to keep the call open.
 
         In the spawner's protocol, this request is named "bequeath", the call "words", and the result "stays".
         """

@@ -23,7 +23,7 @@ UNTRUSTED: Final = "its certificate is not trusted"
 WRONG_HOSTNAME: Final = "its certificate is for another address"
 NO_CERTIFICATE: Final = "it requires a client certificate that it trusts"
 NO_TLS: Final = "it does not speak TLS"
-# Logged by a server whose client has rejected the server's certificate.
+# This message is for a server's log. Here "it" is a client that has rejected the server's certificate.
 SERVER_NOT_TRUSTED: Final = "it does not trust this server"
 
 # A "join string" is the text that a user gives to a new node so that it can join the cluster. Its "pin" is

@@ -3,8 +3,8 @@
 It also lists and removes that registry's images, for `orchestra image` with --masters. A reference to such an
 image does not begin with a registry's host name: it is just REPOSITORY:TAG or REPOSITORY@DIGEST.
 
-A `Session` holds the settings and credentials of the running CLI command. Its `gather` is like
-`asyncio.gather`. A FormatError means that a digest or an image manifest breaks the OCI specification.
+A `Session` holds the settings and credentials of the running CLI command. Its `gather` awaits coroutines and
+returns their results. A FormatError means that a digest or an image manifest breaks the OCI specification.
 """
 
 from collections.abc import Sequence
@@ -77,11 +77,12 @@ async def _fetch_tag(registry: RegistryClient, repository: str, tag: str) -> Tag
                 raise
             continue
         digest = digest or fetched.digest
-        found = fetched.parsed
-        if isinstance(found, Manifest):
-            sizes.update({each.digest: each.size for each in (found.config, *found.layers)})
+        manifest_or_index = fetched.parsed
+        if isinstance(manifest_or_index, Manifest):
+            blobs = (manifest_or_index.config, *manifest_or_index.layers)
+            sizes.update({each.digest: each.size for each in blobs})
         elif version == tag:
-            versions += [each.digest for each in found.manifests]
+            versions += [each.digest for each in manifest_or_index.manifests]
     return Tag(f"{repository}:{tag}", digest, sum(sizes.values())) if digest else None
 
 

@@ -95,14 +95,15 @@ class Applier:
         client = self._session.client
         options = self._session.options
         # A dry run stores nothing, so admission would not find an object from an earlier manifest, such as
-        # the Namespace of `obj`. Unlike Kubernetes, the server accepts such objects in the same request
-        # (`planned`), and treats them as existing.
+        # the Namespace of `obj`. So the request includes those objects (`planned`), and the server treats
+        # them as existing. Kubernetes has no such feature.
         planned = self._planned.needed_by(obj)
         if not options.server_side:
             return await client.apply(obj, dry_run=dry_run, planned=planned)
         manifest: Any = obj
         if kind_of(obj).is_built_in:
             # Send the manifest as it is written: a protobuf message cannot represent null or an empty list.
+            # `loaded.manifests` has the JSON from which each object was decoded.
             parsed_manifest = self.loaded.manifests[id(obj)]
             manifest = parsed_manifest.data
             if kind_of(obj).namespaced:

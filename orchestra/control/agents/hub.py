@@ -5,10 +5,10 @@ agent and the leader. `api/grpc` passes each such stream to `AgentHub.Session`, 
 
 1. It checks the agent's Register message, and reserves the node's name.
 2. It writes the Node object, and queues the *initial snapshot*: all objects that the agent needs.
-3. It streams *updates* (changed objects) from the session's outbox, while `Inbox` handles the agent's
-   messages. A session is *synced* once the agent has applied the initial snapshot.
+3. It streams *updates* (changed objects) from the session's *outbox* (its send queue), while `Inbox` handles
+   the agent's messages. A session is *synced* once the agent has applied the initial snapshot.
 4. When the stream ends, it reports to `Liveness` (the controllers' view of which nodes are alive) whether the
-   node is lost or its agent is expected back.
+   agent is expected back, or the node is *lost*: its pods are no longer assumed to run.
 
 The hub also creates and connects the components that all sessions share, above all the *feeds*, each of which
 produces the updates for one subject. It runs on one event loop, and keeps no state in the store.
@@ -159,6 +159,7 @@ class AgentHub:
         self.reachability = MasterReachability(self._sessions, objects.rng)
         # `last_withdrawal` rises with each withdrawal. `Rounds` reads it to send withdrawals with priority.
         self.rounds = Rounds(objects.store, informers, lambda: self._drain_notifier.drains.last_withdrawal)
+        # `delay_ms` returns how long the rate limit of rounds may delay a change on its way to all agents.
         self.service_use.delay_ms = self.rounds.delay_ms
         self._drain_notifier: DrainNotifier = DrainNotifier(
             self._sessions, objects.clock, self.rounds.delay_ms
@@ -199,7 +200,7 @@ class AgentHub:
         self._stopping = False
 
     def follow(self) -> None:
-        """Subscribes to the informers, which a master does before it leads. Further calls do nothing."""
+        """Subscribes to the informers. A master calls this before it leads. Further calls do nothing."""
         if self._unsubscribe is None:
             self._feed.start()
             self.resources.start()
@@ -227,6 +228,7 @@ class AgentHub:
         self._drain_notifier.stop()
         self._loads.stop()
         self._leases.stop()
+        # In batches, so that a large cluster's sessions do not all end in one event loop iteration.
         call_in_batches(self._sessions, lambda session: session.outbox.close(_stopping_error()))
 
     def _node_count(self) -> int:
@@ -251,8 +253,9 @@ class AgentHub:
     def is_awaiting_new_leader(self, node: str) -> bool:
         """Whether a node is Ready, and its agent has no session only because the leader is changing."""
         found = self._nodes.get("", node)
-        is_new_here = self._stopping or self.liveness.state(node) is None
-        return is_new_here and found is not None and is_ready(found)
+        # A node has no state in `liveness` until its agent has connected to this master.
+        is_leader_changing = self._stopping or self.liveness.state(node) is None
+        return is_leader_changing and found is not None and is_ready(found)
 
     def is_about_to_reconnect(self, node: str) -> bool:
         """Whether a node's agent is connected, or is expected to connect again within moments."""
@@ -315,7 +318,7 @@ class AgentHub:
                     yield message
                 await self._flush(session)
         finally:
-            self._close_session(session, has_certificate)
+            self._close_session(session, has_tls=has_certificate)
 
     async def _open(
         self, first: agent.AgentMessage, received_ns: int, has_certificate: bool
@@ -333,6 +336,7 @@ class AgentHub:
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
         if refused := refusal_reason(register, is_restricted=has_certificate):
             return refused_message(register, refused)
+        # In a large cluster, a new agent is told to reconnect through a master that it picks at random.
         if redirect := self._welcomes.redirect_to_any_master(register):
             return redirect
         self._crash_detector.agent_registered(
@@ -427,6 +431,7 @@ class AgentHub:
         # Queues the NetworkPolicies that the node's pods need.
         self._feed.policies.send_all(node)
         snapshot = self._feed.snapshot(node, keeps_pods=keeps_pods)
+        # The notice is sent before all other updates. An update's key identifies it in the outbox.
         for key, update in restore_notice.items():
             session.outbox.push_ahead(key, update)
         # KEEPS_PODS is the update that tells the agent to keep the pods that it has.
@@ -444,8 +449,9 @@ class AgentHub:
     def _may_lack_pods(self, node: str) -> bool:
         """Whether a node may be missing one of its pods, even if its outbox is empty.
 
-        There are two such cases. The leader withholds a pod until the node has the pod's NetworkPolicies. And
-        for a while after a restore from a backup, agents do not start pods with PersistentVolumeClaims.
+        There are two such cases. The leader holds a pod back (`holds_pod_of`) until the node has the pod's
+        NetworkPolicies. And for a while after a restore from a backup, agents do not start pods with
+        PersistentVolumeClaims.
         """
         is_restored = bool(restore_updates(self.restored_ns, self._objects.clock.wall_ns()))
         return is_restored or self._feed.policies.holds_pod_of(node)
@@ -475,7 +481,9 @@ class AgentHub:
         self.usage_queries.fail_node(node)
         self.service_use.on_report(node, None)  # None means that the node's session has ended.
         self._loads.session_closed(node)
-        self._drain_notifier.notify(self._drain_notifier.drains.session_closed(node))
+        # Terminating pods no longer wait for this node to stop routing to them, so some may now be drained.
+        newly_drained = self._drain_notifier.drains.session_closed(node)
+        self._drain_notifier.notify(newly_drained)
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
             if session.is_agent_expected:
@@ -487,7 +495,7 @@ class AgentHub:
                 self._crash_detector.stream_broke(node, session.instance, now_ns, has_tls=has_tls)
             else:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)
-                # The agent's last message, Goodbye, says whether its spawner calls Attend during the restart.
+                # A restarting agent says in its last message whether its spawner will call Attend meanwhile.
                 if session.spawner_calls:
                     self._crash_detector.expect_attend_call(node, session.instance, now_ns)
         if session.restarting_seconds is not None:

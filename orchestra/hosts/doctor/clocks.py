@@ -1,8 +1,8 @@
 """The checks of `orchestra doctor` and `orchestra fleet up` that find wrong clocks.
 
-The first command diagnoses problems, and the second installs a cluster on hosts over SSH. Each check reads a
-machine's description (`MachineFacts`), and yields findings: a problem with its remedy, and perhaps a `fix`,
-a shell command that applies the remedy.
+`doctor` diagnoses problems, and `fleet up` installs a cluster on hosts over SSH. Each check reads a machine's
+description (`MachineFacts`), and yields findings: a problem with its remedy, and perhaps a `fix`, a shell
+command that applies the remedy.
 
 A wrong clock is only a warning: Raft does not use the time of day, and Orchestra's certificates are valid
 from 1970 to 9999. A `ClockOffset`, such as `facts.clock`, says how far a machine's clock is ahead of the
@@ -23,14 +23,14 @@ from orchestra.objects.printers.ages import human_duration
 _MASTER_SKEW_SECONDS_MAX: Final = 2
 _OTHER_SKEW_SECONDS_MAX: Final = 30
 # How far a clock may be behind the modification time of /etc/passwd. A wrong time zone can explain this much.
-_DAY_SECONDS: Final = 86_400
+_BEHIND_FILES_SECONDS_MAX: Final = 86_400
 _SET_NTP: Final = "timedatectl set-ntp true"
 
 
 def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding]:
     """Yields the problems of a machine's clock that are visible without comparing it with another clock."""
     # The age is the time since /etc/passwd was written, so it is negative only if the clock is behind.
-    if facts.system_age_seconds < -_DAY_SECONDS:
+    if facts.system_age_seconds < -_BEHIND_FILES_SECONDS_MAX:
         behind = human_duration(-facts.system_age_seconds)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")
     elif is_master and {"NTP=no", "NTPSynchronized=no"} <= facts.time_settings:

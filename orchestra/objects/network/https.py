@@ -25,7 +25,8 @@ RETRY: Final = "orchestra.dev/certificate-retry"
 # In this annotation, the leading master writes a JSON list with the `CertificateStatus` of each of the
 # object's certificates. It is only for display: the master bases no decision on it.
 STATUS_ANNOTATION: Final = "orchestra.dev/certificate-status"
-# The Secret in kube-system that holds the cluster's CA for these certificates, as `tls.crt` and `tls.key`.
+# The Secret in kube-system that holds the CA of the issuer CLUSTER, as `tls.crt` and `tls.key`. This CA has a
+# key of its own, and is not the one behind the API server's certificate.
 AUTHORITY_SECRET: Final = "orchestra-home-authority"
 
 # No public authority certifies a name in these domains. Sources: RFC 6761, 6762 and 8375, and ICANN, which

@@ -100,8 +100,8 @@ def apply_configuration(
     # Ignored fields are those that this request cannot write, such as the spec in a write of the status.
     declared = scope.without_ignored(fields_of(layout, config))
     value = merged(layout, before, config)
-    # This manager is `orchestra apply --server-side`. If the object has the last-applied-configuration
-    # annotation of a client-side apply, it takes over the fields listed there, and the annotation is removed.
+    # ORCHESTRA is the manager of `orchestra apply --server-side`. It takes over the fields of an earlier
+    # client-side apply, and removes the last-applied-configuration annotation.
     if scope.manager == last_applied.ORCHESTRA and not scope.subresource:
         value, entries = last_applied.take_over_client_side_fields(form, owner, before, value, entries)
     last = entries.get(owner)
@@ -115,8 +115,9 @@ def apply_configuration(
             return changes(layout, before, value)
         return changes(layout_in(other), _to_json(other, live), _to_json(other, new))
 
-    # The other owners lose the fields that this write changes or removes, and the changed ones are conflicts.
-    # An entry's paths are valid only in its own API version, so `compare` runs once for each such version.
+    # The other owners lose the fields that this write changes or removes. Changing another owner's field is
+    # also a conflict, but removing it is not. An entry's paths are valid only in its own API version, so
+    # `in_each_version` runs `compare` once for each version that the entries use.
     new_entries, conflicts = release_changed_fields(others, scope.in_each_version(compare))
     # Without force, kubectl may take over the fields that still have the value from its client-side apply.
     if scope.manager == last_applied.KUBECTL and conflicts:
@@ -169,6 +170,7 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
     """
     if last.api_version == owners[0].api_version and not field_sets.difference(last.fields, owners[0].fields):
         return value
+    # `form_of` returns the form of the same kind in another API version.
     form = scope.form if last.api_version == scope.form.api_version else scope.form_of(last.api_version)
     if form is None:
         # The API version of the previous apply is no longer served.

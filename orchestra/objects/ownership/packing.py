@@ -4,7 +4,7 @@ A stored object has a single entry in metadata.managedFields, in which only `fie
 are called the *pack*, and hold all real entries:
 
     for each entry:  its time (8 bytes), the length of its piece (4 bytes), its piece
-    at the end:      the length of the pack (4 bytes), the format version (1 byte), MARK (1 byte)
+    at the end:      the length of the whole pack (4 bytes), the format version (1 byte), MARK (1 byte)
 
 A *piece* is one serialized ManagedFieldsEntry without its time, compressed with deflate and the preset
 dictionary in `compression_dictionary`. Objects that were created from one template have equal pieces, so
@@ -137,7 +137,10 @@ def same_but_for_times(left: bytes, right: bytes) -> bool:
 
 
 def expanded(metadata: bytes) -> bytes:
-    """Replaces the pack in a serialized ObjectMeta by normal entries. `metadata` must end with MARK."""
+    """Replaces the pack in a serialized ObjectMeta by normal entries. `metadata` must end with MARK.
+
+    If the protobuf tags that introduce a pack are missing, returns `metadata` unchanged.
+    """
     size = int.from_bytes(metadata[-_TRAILER_BYTES : -len(_END)], "little")
     prefix, entries = _expansions[metadata[-size:]]
     if not metadata.endswith(prefix, 0, -size):

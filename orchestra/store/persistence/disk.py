@@ -1,7 +1,8 @@
 """`Disk`, the file operations that the store's Raft log and snapshots need, and its real implementation.
 
-It is a protocol so that tests can simulate crashes and failing disks. All operations block, so asynchronous
-callers run them in a thread. They raise OSError.
+`Disk` is a Protocol, so that tests can substitute one that simulates crashes and failures. All operations
+block, so asynchronous callers run them in a thread. They raise OSError.
+
 The module `portability` has the system calls and flags that differ between Linux, macOS and Windows.
 """
 
@@ -61,7 +62,7 @@ class Disk(Protocol):
         ...
 
     def names(self, path: Path) -> list[str]:
-        """The names in a directory, ascending."""
+        """The names of a directory's entries, sorted."""
         ...
 
     def create(self, path: Path) -> WritableFile:

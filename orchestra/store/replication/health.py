@@ -19,7 +19,7 @@ from orchestra.store.raft.model import RaftRole
 # A member reports lost contact after this long without a leader. An ordinary election takes less.
 LEADERLESS_SECONDS: Final = 0.5
 # A member also reports lost contact when a linearizable read has been waiting for this long. This limit is
-# higher, because even a healthy read has to wait for the leader, which may be far away.
+# higher, because every such read needs a round trip to the leader, which may be far away.
 BEHIND_SECONDS: Final = 1.0
 
 # The reasons of a MemberCondition. They are also the reasons of the Kubernetes Events that report them.
@@ -111,8 +111,8 @@ def diagnose_silent_member(member: int, address: str, answer: pb.HelloResponse |
     """Diagnoses a member that the leader does not hear from.
 
     `answer` is the result of calling Hello, the RPC that asks a peer who it is, at the member's `address`.
-    A peer of another cluster refuses with PreconditionFailed. The `reason` and `problem` of a response are
-    the peer's own MemberCondition, or empty if it has none.
+    A peer of another cluster refuses with PreconditionFailed. In a response, `member` is the peer's id, or 0
+    if it has no data. `reason` and `problem` are the peer's own MemberCondition, or empty if it has none.
     """
     if isinstance(answer, PreconditionFailed):
         return MemberCondition(OTHER_CLUSTER, f"a master of another cluster answers at {address}")

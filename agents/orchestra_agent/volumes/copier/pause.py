@@ -3,8 +3,8 @@
 It uses the cgroup freezer (`volumes/freezer.py`), through each container's *freezer file*: `freezer.state` in
 cgroup v1, or `cgroup.freeze` in v2. A container without a usable freezer gets SIGSTOP instead, which its
 programs can notice. Its processes are then found by their *tag*, a number that identifies the container.
-Orchestra sets it as the container's RLIMIT_LOCKS. Linux does not enforce that limit, but every child process
-inherits it.
+Orchestra stores the tag as the value of the resource limit RLIMIT_LOCKS, because Linux does not enforce that
+limit, and every child process inherits it.
 
 The *copier*, the process that copies the volume, calls `paused`, which runs this module as a separate helper
 process. So the containers are resumed even if the copier dies or hangs on the network. The helper prints a
@@ -38,7 +38,7 @@ _ATTEMPT_TIMEOUTS_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
 def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Iterator[None]:
     """Keeps containers stopped during a `with` block, but for no longer than `seconds`.
 
-    `pids` has one process of each container. `lock` is a file that all pauses on this node lock in turn.
+    `pids` has one process of each container. `lock` is the file that lets one pause at a time run on a node.
     Raises: OrchestraError if the containers did not stay paused for the whole block.
     """
     if not pids:
@@ -93,11 +93,12 @@ def _stop(tags: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
     stopped: set[int] = set()
     listed: list[int] | None = None
     while True:
-        before, listed = listed, [pid for pid, tag in process_tags.tagged_processes() if tag in tags]
+        previous = listed
+        listed = [pid for pid, tag in process_tags.tagged_processes() if tag in tags]
         running = [pid for pid in listed if not _is_stopped(pid)]
         if not running:
             # The list must be stable, because a process may have forked after it was listed.
-            if listed == before:
+            if listed == previous:
                 return True
             continue
         if stopped and time.monotonic() > deadline:

@@ -50,13 +50,16 @@ def patch_command(source: "ObjectWithSpec", patch: Any, *flags: str) -> tuple[st
 
 
 def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple[str, ...]:
-    """Returns the command that turns the source into `changed`, or () if that would not change its pods."""
+    """Returns the command that turns `subject.source` into `changed`.
+
+    Returns () if the API would reject the change of a pod, or if a workload would keep its present pods.
+    """
     source = subject.source
     kind = kind_of(subject.source)
     before = to_json(source)
     after = to_json(changed)
     if kind is POD:
-        # `three_way` returns a strategic merge patch.
+        # With `original` equal to `current`, `three_way` returns a plain diff, as a strategic merge patch.
         patch = three_way(type(source), original=before, modified=after, current=before)
         # `validate_update` returns the violations, so an empty result means that the API accepts the update.
         if not validate_update(changed, source):
@@ -83,7 +86,7 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
 
 
 def _without_element_order(patch: Any) -> Any:
-    """Returns a patch without its $setElementOrder directives. No edit reorders a list."""
+    """Returns a patch without its $setElementOrder directives, since the suggestions never reorder a list."""
     if isinstance(patch, dict):
         return {
             key: _without_element_order(value)
@@ -94,7 +97,7 @@ def _without_element_order(patch: Any) -> Any:
 
 
 def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") -> tuple[str, ...]:
-    """Returns a `set resources` command if only one container's requests differ, and otherwise ()."""
+    """Returns a `set resources` command if the sole change is to one container's requests, or else ()."""
     # The resources by container name. The pod-level resources have the key WHOLE_POD.
     old = resources_in(spec_of(source))
     new = resources_in(spec_of(changed))

@@ -32,6 +32,9 @@ _RULE_KINDS: Final = {
     pod_affinity.EXISTING_ANTI_AFFINITY: "existingAntiAffinity",
 }
 _OPERATORS: Final = {"In": "in", "NotIn": "notin", "Gt": ">", "Lt": "<"}
+# A pod can ask for thousands of resources or ports. For each node, at most this many of the filters' messages
+# are explained, each with at most this many reasons.
+_REASONS_MAX: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +45,8 @@ class RejectionReason:
     kind: str
     # For a reason of one node, the words that follow the node's name, such as "is cordoned".
     text: str
-    # The resource, taint, label requirement, port or topology key that the reason is about.
+    # The resource, taint, label requirement, port or topology key that the reason is about. For a filter's
+    # message to which no details are added, the message itself.
     key: str = ""
     # The names of the pods that cause the rejection.
     pods: Sequence[str] = ()
@@ -113,7 +117,8 @@ class NodeExaminer:
     cycle: runs the scheduler's filters for a pod. `cycle.view` is the scheduler's cache of nodes and pods.
     name_of: returns the name of a pod by its uid. If it is None, the reasons are redacted for a user who may
         see only this pod: they omit other pods' names and selectors, and the values of node labels.
-    space: (needed bytes, free bytes) for each node that lacks space for the pod's PersistentVolumeClaims.
+    space: (needed bytes, free bytes) by node name, for the nodes that lack disk space for the pod's
+        PersistentVolumeClaims.
     """
 
     def __init__(
@@ -169,8 +174,8 @@ class NodeExaminer:
             yield from self._ports(node)
         elif message in _RULE_KINDS or message.startswith(spreading.SKEWED):
             # SKEWED is the message for unmet topology spread constraints.
-            found = self._cycle.violations(self._shape, node)
-            yield from (self._rule(each) for each in found if each.exclusion.reason == message)
+            violations = self._cycle.violations(self._shape, node)
+            yield from (self._rule(each) for each in violations if each.exclusion.reason == message)
 
     def _shortage(self, resource: str, node: NodeView) -> RejectionReason:
         asked = dict(self._shape.requests)[resource]
@@ -233,7 +238,8 @@ class NodeExaminer:
     def _rule(self, violation: RuleViolation) -> RejectionReason:
         """Describes a violated affinity, anti-affinity or spread rule."""
         # violation.exclusion: a filter's record of a rule that rejects nodes. It has:
-        #   .rule: the affinity term or spread constraint, or None if a selector is invalid.
+        #   .rule: the affinity term or spread constraint (`key` is its topologyKey), or None if a selector is
+        #       invalid.
         #   .reason: the filter's message.
         #   .min_count: for a spread constraint, the number of matching pods in the emptiest domain.
         # violation.domain: the node's value of the rule's topology key, or None if it lacks that label.
@@ -284,8 +290,6 @@ def _lack_of_space(wanted: int, free: int) -> RejectionReason:
     return RejectionReason("space", text, key=resource, asked=wanted, free=free)
 
 
-# A pod can ask for thousands of resources or ports. At most this many of each are explained.
-_REASONS_MAX: Final = 32
 _CORDONED: Final = RejectionReason("cordon", "is cordoned")
 _NOT_READY: Final = RejectionReason("ready", "is not ready")
 

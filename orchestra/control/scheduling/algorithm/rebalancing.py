@@ -78,8 +78,8 @@ class Move:
 def rebooting_node(nodes: Iterable[core.Node]) -> str:
     """Returns the name of a node that Orchestra is rebooting, or "".
 
-    A reboot lasts from the node's drain until the evicted workloads are ready again. Rebalancing pauses
-    during that time, because the reboot moves pods too.
+    A reboot is UNDER_WAY from the node's drain until the evicted workloads are ready again. Rebalancing
+    pauses during that time, because the reboot moves pods too.
     """
     for node in nodes:
         reboot = reboot_of(node)
@@ -99,12 +99,12 @@ def plan_moves(
 ) -> Iterator[Move | None]:
     """Yields the moves that would improve the placement. Each assumes that the earlier ones were made.
 
-    It yields None between short pieces of work, so that the caller can yield to the event loop. `is_steady`
-    returns whether a node has been ready for long enough to be a target.
+    It yields None between short pieces of work, where the caller can let other tasks run. `is_steady` takes a
+    node's name, and returns whether the node has been ready for long enough to be a target.
     """
     view = ClusterView()
     selections = PolicySelections(policies)
-    # Pods by their controller's uid. They are kept serialized, which takes a fifth of the memory.
+    # Pods by their controller's uid (`shape.owner`). They are kept serialized, in a fifth of the memory.
     owned: dict[str, list[bytes]] = {}
     for namespace in namespaces:
         view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
@@ -141,8 +141,10 @@ def _movable_pods(
     # A workload can spare a pod if it has several replicas, and all of them are ready.
     if not workload.can_spare_one:
         return []
-    kept = {pod.metadata.uid for budget in exhausted_budgets for pod in selected_pods(budget, workload.pods)}
-    return [pod for pod in workload.pods if pod.metadata.uid not in kept and not _must_stay(pod)]
+    protected = {
+        pod.metadata.uid for budget in exhausted_budgets for pod in selected_pods(budget, workload.pods)
+    }
+    return [pod for pod in workload.pods if pod.metadata.uid not in protected and not _must_stay(pod)]
 
 
 def _must_stay(pod: core.Pod) -> bool:
@@ -215,7 +217,7 @@ def _crowding_on(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) 
     siblings = sibling_counter(view, shape)
     found = []
     for node in nodes:
-        # `scored_*` are the resource requests, with kube-scheduler's default for a pod that requests nothing.
+        # `scored_*` are the resource requests. A pod without a request counts with a default amount.
         cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
         memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
             node.allocatable.get("memory") or 1
@@ -265,9 +267,9 @@ def _move_from(
     once_gone = cycle.best_nodes(shape)
     rejections = cycle.rejection_reasons(shape, source)
     # Find the required anti-affinity and maxSkew rules that the pod violates on its node. An exclusion is the
-    # set of `nodes` that one rule forbids. Testing `is_resolvable` leaves out the other exclusions, which are
-    # for pod affinity or a missing topology label.
-    broken = [
+    # set of `nodes` that one rule forbids. It `is_resolvable` if evicting pods can lift it, which is true for
+    # those two kinds of rule, but not for pod affinity or a missing topology label.
+    violated = [
         exclusion.reason
         for exclusion in cycle.exclusions(shape)
         if exclusion.nodes & source.bit and exclusion.is_resolvable
@@ -276,11 +278,12 @@ def _move_from(
     old, *new = _crowding_on(view, shape, [source, *targets])
     view.place(uid, source.name, shape)
     # A pod also stays if its node rejects it for any reason besides the violated rules, such as a cordon.
-    if not while_terminating or not once_gone or source in targets or set(rejections) - set(broken):
+    if not while_terminating or not once_gone or source in targets or set(rejections) - set(violated):
         return None
-    if broken:
+    if violated:
         # SKEWED is the reason for a violated topology spread constraint.
-        reason = f"on {source.name} it breaks a rule of {'spread' if SKEWED in broken else 'anti-affinity'}"
+        rule = "spread" if SKEWED in violated else "anti-affinity"
+        reason = f"on {source.name} it breaks a rule of {rule}"
     elif not all(_is_better(each, old) for each in new):
         return None
     elif all(each.siblings < old.siblings for each in new):

@@ -60,10 +60,14 @@ TYPE_NAMES: Final = {
 
 
 class Dispatcher(dict[tuple[type, ...], Function]):
-    """Picks the overload for a call at run time, and caches it by the Python types of the arguments.
+    """Picks the overload for a call at run time.
 
-    A value can differ from its static type: it may be null, or have passed through dyn(). So after the
-    overloads that the type checker found, the function's other overloads are tried too.
+    As a dictionary, it caches the choices by the Python types of the arguments. Callers look there first, and
+    call `choose` on a miss.
+
+    `checked` has the overloads that the type checker found for the call. They are tried first, and then the
+    function's other overloads, because a value can differ from its static type: it may be null, or have
+    passed through dyn().
     """
 
     def __init__(self, checked: tuple[Overload, ...]) -> None:

@@ -12,8 +12,8 @@ built once, and a link is freed when the last cursor has passed it.
 A feed never waits for a watcher. It drops a cursor that is too far behind, and that watcher then catches up
 from the store's history.
 
-A `Filter` has the kind, the key range and the selectors of a watch. A bookmark is an `ObjectBatch` without
-events, which only tells the watcher the current revision.
+A `Filter` has the kind, the key range (`keys()`) and the selectors of a watch. A bookmark is an `ObjectBatch`
+without events, which only tells the watcher the current revision.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ BOOKMARK_SECONDS: Final = 5.0
 _ITERATION_FILTERS: Final = 1000
 # It also yields after it has woken watchers for events of this total weight.
 _ITERATION_BYTES: Final = 1 << 20
-# The fixed cost of waking one watcher, which is added to that total.
+# Each woken watcher also adds this much to that total, for the work of waking it.
 _WAKE_BYTES: Final = 16 * 1024
 
 
@@ -102,7 +102,7 @@ class _WatcherGroup:
 class Cursor:
     """One watcher's position in a feed.
 
-    Once `dropped`, it has no more events, and its `revision` is fixed.
+    Once `dropped`, it has no more events, and its `revision` no longer advances.
     """
 
     __slots__ = ("_feed", "_group", "_link", "_revision", "_waiter", "bookmark_due", "dropped")
@@ -194,7 +194,7 @@ class KindFeed:
         self._recent: deque[Event] = deque()
         self._recent_since = self.revision
         self._recent_bytes = 0
-        # The weight of all changes read so far, and its value at the last search for lagging cursors.
+        # The weight of all changes read so far, and its value at the last sweep (search for lagging cursors).
         self._total_weight = self._weight_at_sweep = 0
         # The revision and the event loop time of the last bookmark for all watchers.
         self._bookmark_revision = self.revision
@@ -202,7 +202,7 @@ class KindFeed:
         # An ordered set of the cursors that have requested a bookmark.
         self._bookmark_requesters: dict[Cursor, None] = {}
         key_range = Filter(kind).keys()
-        self._source = cache.store.watch(*key_range, start_revision=self.revision + 1, prev_kv=True)
+        self._store_watch = cache.store.watch(*key_range, start_revision=self.revision + 1, prev_kv=True)
         self._loop = asyncio.get_running_loop()
         self._linger_timer = self._loop.call_later(LINGER_SECONDS, self._stop)
         # The task serves all watchers, so it must not inherit the context variables of the first request.
@@ -247,17 +247,17 @@ class KindFeed:
     def request_progress(self, cursor: Cursor) -> None:
         """Gives the cursor a bookmark after the store's next batch, and asks the store to send one soon."""
         self._bookmark_requesters[cursor] = None
-        self._source.request_progress()
+        self._store_watch.request_progress()
 
     def _stop(self) -> None:
         self._cache.forget(self)
         self._linger_timer.cancel()
-        self._source.close()
+        self._store_watch.close()
 
     async def _run(self) -> None:
         try:
             with as_api_errors():
-                async for batch in self._source:
+                async for batch in self._store_watch:
                     requesters, self._bookmark_requesters = self._bookmark_requesters, {}
                     await self._distribute(batch)
                     await self._bookmark(requesters)
@@ -357,7 +357,7 @@ class WatchCache:
 
     def __init__(self, store: Store, decoder: ObjectDecoder) -> None:
         self.store = store
-        # `events.of` returns the event that a filter sees for a change, or None.
+        # Builds events: `events.of(change, filter)` returns what a watcher with that filter sees, or None.
         self.events = CachingEventFactory(decoder)
         self._feeds: dict[Kind, KindFeed] = {}
         self._catch_up_lock = asyncio.Lock()

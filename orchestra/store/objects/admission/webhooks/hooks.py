@@ -62,12 +62,14 @@ class WebhookIndex:
     """
 
     def __init__(self, snapshot: ConfigurationSnapshot) -> None:
+        # The mutating webhooks, and then the validating ones.
         self.all: list[Hook] = []
         kind: Kind[WebhookConfigurationLike]
         for kind in (MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION):
             configurations: Sequence[WebhookConfigurationLike] = snapshot.objects_of(kind)
             named = [(each.metadata.name, spec) for each in configurations for spec in each.webhooks]
             self.all += (Hook(kind, name, spec, index) for index, (name, spec) in enumerate(named))
+        # The namespaces of the Services that serve the webhooks, where their pods run.
         self._service_namespaces = {each.spec.clientConfig.service.namespace for each in self.all}
         self._candidates = lru_cache(_RULE_CACHE_SIZE)(partial(_with_rule_for, self.all))
 
