@@ -64,10 +64,10 @@ class AgentShutdown:
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
-        # The spawner sends the death notice only if a container is running. Unless it or the master is of an
-        # old version (`stays_open` is then false), it keeps that RPC open until a new agent has started.
+        # The spawner sends the death notice only if a container is running. It then keeps that RPC open until
+        # a new agent has started. `stays_open` is false if the spawner or the master is too old for that.
         spawner_stays_connected = self.death_notice.stays_open and self._is_any_running()
-        # With `attended`, the master monitors that RPC, and treats the node as lost if the RPC breaks.
+        # With `attended`, the master monitors that RPC, and treats the node as unreachable if the RPC breaks.
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=spawner_stays_connected)
         if len(self.registry):
             log.warning(
@@ -81,7 +81,7 @@ class AgentShutdown:
         """Moves the pods to other nodes as far as time allows, and then stops the remaining pods."""
         loop = asyncio.get_running_loop()
         began = loop.time()
-        # The last `critical_s` of the total `seconds` are reserved for critical pods, which stop last.
+        # The last `critical_s` of the total `seconds` are for stopping pods with a system-critical priority.
         critical_s = self.settings.shutdown_critical_seconds
         seconds = self.settings.shutdown_seconds
         # Ask the service manager for more time before it kills this process.

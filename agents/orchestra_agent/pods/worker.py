@@ -67,7 +67,8 @@ class PodWorker(Actor[Message]):
 
     `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod. `ports`
     has the ports of each container. A `HostPort` pairs a containerPort with the port that the container
-    listens on. They can differ, because Orchestra may assign a port to a pod that shares the node's network.
+    listens on. They can differ, for example on a node without a pod network: all pods there use the node's
+    network namespace, even without hostNetwork, so Orchestra assigns their ports.
     """
 
     def __init__(
@@ -105,6 +106,7 @@ class PodWorker(Actor[Message]):
             network.api_addresses_for_pod,
         )
         # `context.configs` caches ConfigMaps and Secrets, and `context.volumes` has the PersistentVolumes.
+        # `context.mount_namespace` is the path of the spawner's mount namespace, for nsenter.
         self._volumes = PodVolumes(
             pod,
             self._directory,
@@ -209,6 +211,7 @@ class PodWorker(Actor[Message]):
             # Restores the pod's port reservations and its network link.
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
+            # If an in-place resize is unfinished, `sync` advances it as far as it can.
             if self.resizer.has_work:
                 self._spawn(self.resizer.sync())
             return
@@ -222,6 +225,7 @@ class PodWorker(Actor[Message]):
     async def _admit(self) -> events.PodFailed | None:
         """Admits the pod, and reserves its addresses and ports. Returns the event of a rejection, or None."""
         runtime = self._context.runtime
+        # Whether the pod would get a network namespace of its own.
         own_network = self.network.can_have_own_namespace
         failure = unsupported_pod_failure(
             self._pod,
@@ -358,7 +362,7 @@ class PodWorker(Actor[Message]):
         self._sources_changed()
 
     def _sources_changed(self) -> None:
-        """Refreshes volumes and retries blocked starts, after the manifest or a volume source changes."""
+        """Handles a changed pod, ConfigMap, Secret or token: refreshes volumes, retries blocked starts."""
         self._spawn(self._volumes.refresh())
         self.retry_blocked_starts()
 
@@ -429,7 +433,7 @@ class PodWorker(Actor[Message]):
         try:
             await work
         except RuntimeLost:
-            # Logging is enough: the agent notices the same loss elsewhere, and restarts.
+            # The spawner has exited. Logging is enough: the agent also notices that elsewhere, and restarts.
             log.error("lost the spawner", pod=self.title)
         except Exception as error:  # noqa: BLE001 - logs bugs instead of losing them
             log.error("a step of a pod failed", error, pod=self.title)
@@ -440,6 +444,7 @@ class PodWorker(Actor[Message]):
             self._spawn(self.tell(event))
 
     def _volume_failed(self, why: str) -> None:
+        """Reports a volume that is not ready. No retry is needed, because the sandbox keeps waiting."""
         if not self.mailbox.closed:
             self._spawn(self.tell(events.SandboxFailed(why, waits_for_volume=True)))
 

@@ -6,7 +6,7 @@ kind, which hides the differences between built-in and custom kinds:
 
 - `version` is the requested API version of a custom kind, or None for a built-in kind. The store returns
   objects in the version that is passed as `form=`.
-- `convert_items` converts encoded objects from the store's encoding to that of responses.
+- `convert_items` converts stored objects of a custom kind to the API's protobuf message, bytes to bytes.
 - `effective_namespace` returns "" for a cluster-scoped kind.
 - `write_options` extracts a request's options for the store, such as the field manager.
 - `check_subresource` raises NotFound if the kind lacks the subresource.
@@ -50,8 +50,8 @@ from orchestra.store.objects import ObjectBatch, ObjectStore
 from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.verbs.patching import parse_patch
 
-# The size limit of a list page for Orchestra's own client, which accepts larger responses than other gRPC
-# clients do. Keep it large: a user's script that reads only the first page would miss objects otherwise.
+# The size limit of a list page for Orchestra's own client. It is large because a user's script may read only
+# the first page. Other clients get PAGE_BYTES_MAX, which fits gRPC's default limit for a response.
 OWN_CLIENT_LIST_BYTES_MAX: Final = RESPONSE_BYTES_MAX // 2
 # Orchestra's own client gets all events of a revision in one response, up to this size. A watch resumes only
 # at the start of a revision, so a client that disconnects after part of one gets those events again. The 4096
@@ -87,11 +87,12 @@ class ObjectsService:
         return self.open_watches.count
 
     async def Kinds(self, request: api.KindsRequest, context: Context) -> api.KindsResponse:
-        # Wait until the registry `kinds` includes the kinds of all CustomResourceDefinitions, even of those
-        # just written through another master.
+        # `defined` follows the CustomResourceDefinitions. Wait until it has added all their kinds to
+        # `self._objects.kinds`, even those of definitions that were just written through another master.
         await self._objects.defined.catch_up()
-        kinds, token = page_of((await served_kinds(self._objects.kinds, request)).kinds, request)
-        return api.KindsResponse(kinds=kinds, continue_token=token)
+        served = await served_kinds(self._objects.kinds, request)
+        page, token = page_of(served.kinds, request)
+        return api.KindsResponse(kinds=page, continue_token=token)
 
     async def Get(self, request: api.GetRequest, context: Context) -> bytes:
         representation = await representation_for(self._objects, "Get", request)

@@ -89,6 +89,7 @@ class _Tokens:
         metadata.name = target.name
         # This sets the namespace from the URL, and rejects a body that names another namespace.
         call.apply_url_to(request)
+        # The lifetime is known to be valid here, so only the length of the audiences can fail this check.
         check_audiences_and_lifetime(spec.audiences, spec.expirationSeconds)
         account = await self._objects.get(SERVICE_ACCOUNT, target.namespace, target.name)
         if metadata.uid not in ("", account.metadata.uid):
@@ -158,7 +159,8 @@ class _Tokens:
         """Answers with the discovery document or key set. A cluster without authentication has neither."""
         keys = self._gate.keys
         try:
-            # This waits until `keys` is up to date. It raises NotSupported if authentication is off.
+            # The cache follows the store, and copies new keys from it into `keys`. This waits until it has
+            # caught up, and raises NotSupported if authentication is off.
             await self._gate.credential_cache.wait_ready()
         except NotSupported as error:
             raise NotFound(error.message) from None

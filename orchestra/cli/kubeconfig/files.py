@@ -1,7 +1,7 @@
 """Adds, reads and removes a cluster's entries in a kubeconfig file, and preserves everything else in it.
 
-A cluster has three "entries": a cluster, a user and a context. Orchestra marks the entries that it writes
-with an item in their `extensions` list, and changes no others unless the user passes --overwrite.
+An "entry" is an item of the file's `clusters`, `users` or `contexts`. Orchestra writes one of each, marks
+them with an item in their `extensions` list, and changes no others unless the user passes --overwrite.
 `orchestra config kubeconfig` calls this module, and so does `renewal.py`, which updates the entries when a
 cluster is created or removed. A "master" is a control plane server.
 """
@@ -37,8 +37,8 @@ _LOCK_SECONDS: Final = 5.0
 class Origin(NamedTuple):
     """How entries were generated, so that they can be generated again when the cluster is recreated."""
 
-    # The address of a master on this machine from which new credentials can be fetched, or "". That is
-    # possible because a master lets in root and its own Unix user without credentials on its own machine.
+    # The address of a master on this machine from which new credentials can be fetched, or "". A master
+    # needs no credentials from a local client that runs as root or as the same Unix user as the master.
     local_master: str = ""
     # Orchestra's command line has a configuration file of its own, which also has contexts. This is the one
     # from which the credentials were taken, or "".
@@ -134,8 +134,8 @@ def with_entries(
         if part == "context" and entries.namespace:
             value["namespace"] = entries.namespace
         entry = {"name": name, part: value}
-        others = [entry if each.get("name") == name else each for each in listed]
-        updated[f"{part}s"] = others if old is not None else [*others, entry]
+        replaced = [entry if each.get("name") == name else each for each in listed]
+        updated[f"{part}s"] = replaced if old is not None else [*replaced, entry]
     return updated
 
 
@@ -208,8 +208,7 @@ def _rewrite(file: str, change: Callable[[Any], dict[str, Any]]) -> tuple[Any, l
     up first.
     """
     unresolved_path = Path(os.path.expanduser(file))
-    # `file_to_replace` resolves symbolic links, so that the new file replaces the link's target, not the
-    # link.
+    # This resolves symbolic links, so that the new file replaces a link's target, and not the link.
     path = file_to_replace(unresolved_path)
     remarks = []
     try:

@@ -3,7 +3,7 @@
 A "service" here is a system service, not a Kubernetes Service. Its "role" is "master" (the control plane) or
 "agent" (the node agent, like the kubelet). Its `ServiceLayout` has the role and the paths of its files. It is
 "ready" once the daemon has said so through sd_notify. The implementations are in `systemd.py` and, for
-machines without systemd, in `supervised.py`. This module also has the helpers that they share.
+machines where cron or OpenRC starts the service at boot, in `supervised.py`. They share the helpers here.
 """
 
 import os

@@ -4,9 +4,10 @@ The commands `orchestra expose` and `orchestra up` (which runs a cluster on one 
 these functions. Those two commands, the diagnostic command `orchestra doctor` and the dashboard also read an
 Ingress's routes, addresses, certificate problems and warning Events with them.
 
-Orchestra issues certificates itself for an Ingress with the annotation `https.CERTIFICATE`, whose value names
-the issuer. It reports the status of each certificate in another annotation. What YAML writes as a rule's
-`http` is `rule.ingressRuleValue.http` in protobuf, because it is in an embedded struct in Go.
+Orchestra issues certificates itself for an Ingress with the annotation `orchestra.dev/certificate`, whose
+value names the issuer. It reports the status of each certificate in another annotation.
+
+A rule's `http` field is `rule.ingressRuleValue.http` in protobuf, because Go has it in an embedded struct.
 """
 
 import hashlib

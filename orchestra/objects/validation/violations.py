@@ -62,7 +62,7 @@ def _message(reason: str, detail: str) -> str:
 class WarningWithoutPath(Violation):
     """A warning that Kubernetes prints without a field path.
 
-    The command line still uses the path, to find the line in the manifest.
+    The `orchestra` command still uses the path, to show the offending line in the user's manifest.
     """
 
     __slots__ = ()
@@ -81,8 +81,8 @@ class FieldErrors:
 
     # The next three attributes are defaults, which a view overrides on its own instance.
     _violation_class: type[Violation] = Violation
-    # Replacements of path prefixes, as (Orchestra's path, Kubernetes' path). Each `with_kubernetes_path` puts
-    # one at the front, and `_add` applies them from front to back.
+    # Replacements of path prefixes, as (Orchestra's path, Kubernetes' path). `_add` applies them in this
+    # order, which begins with that of the latest `with_kubernetes_path` call.
     _kubernetes_paths: tuple[tuple[str, str], ...] = ()
     # The reason that REST clients get instead of the violation's own, or "" to keep that.
     _kubernetes_reason = ""
@@ -111,7 +111,7 @@ class FieldErrors:
         """Returns a view for the field at `path`, whose violations Kubernetes reports at `kubernetes_path`.
 
         The replacement also applies to the fields below `path`. REST clients get `kubernetes_path`. The
-        command line keeps `path`, with which it finds the offending line in a manifest.
+        `orchestra` command gets `path`, with which it finds the offending line in a manifest.
         """
         view = self._view()
         view._kubernetes_paths = ((path, kubernetes_path), *self._kubernetes_paths)
@@ -130,7 +130,7 @@ class FieldErrors:
                 path = kubernetes_path + path.removeprefix(own_path)
         reason = self._kubernetes_reason or reason
         if path != violation.path or reason != violation.reason:
-            # The violation carries a second form of itself, which is what REST clients get.
+            # Attach a copy with Kubernetes' path and reason, which REST clients get instead.
             as_in_kubernetes = Violation(path, _message(reason, detail), reason)
             violation = with_kubernetes_version(violation, as_in_kubernetes)
         self._append(violation)

@@ -1,8 +1,8 @@
 """The state of the agent's registration with the masters: whether they accept its name, and its lease.
 
-The agent is the node's daemon, like the kubelet. The masters are the control plane servers. One of them, the
-leader, runs the controllers, and the others are followers. A session is the agent's long-lived stream to a
-master. `master_session.py` runs it and writes this state, and other parts of the agent wait for changes.
+The agent is the node's daemon, like the kubelet. The masters are the control plane servers, and one of them,
+the leader, runs the controllers. A session is the agent's long-lived stream to a master. `master_session.py`
+runs it and writes this state, and other parts of the agent wait for changes.
 
 The lease keeps a pod from running on a disconnected node while its replacement runs elsewhere. It applies to
 pods with the annotation `orchestra.dev/at-most-one: "true"`, which the StatefulSet controller sets. Each
@@ -38,8 +38,8 @@ class Registration:
         self.master = ""
         # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
-        # Whether that master implements the RPC `Attend`, which tells it that the agent has died but the
-        # node's pods still run. The caller is the spawner, the parent process of the containers.
+        # Whether that master implements the RPC `Attend`. If the agent exits, the parent process of the
+        # containers calls that RPC, to report that the node's pods still run.
         self.supports_attend = False
         # How many sessions masters have accepted. It shows a reconnection even if `master` stays the same.
         self.sessions = 0

@@ -29,10 +29,10 @@ class DnsServerSettings(NamedTuple):
     lookup_s: float = 4.0
     # How long a client waits for a resolver before it gets an expired answer from the cache (RFC 8767).
     stale_after_s: float = 1.8
-    # How long a client waits while the resolvers seem to be down: a test query has timed out, and none has
-    # replied since. The client then gets an expired answer from the cache, or SERVFAIL.
+    # How long a client waits while the resolvers seem to be down: a lookup and the server's probe after it
+    # have timed out, and no resolver has replied since. The client then gets an expired answer, or SERVFAIL.
     silent_wait_s: float = 0.2
-    # The server caches encoded replies. This is the longest time for which it keeps one that must vary: a
+    # The server caches encoded replies. This is how long it may reuse one whose bytes should change: a
     # resolver's answer, whose TTLs count down, or an answer with several records, whose order is shuffled.
     reuse_s: float = 1.0
     # How many queries may wait for a resolver. One client may have half of them.

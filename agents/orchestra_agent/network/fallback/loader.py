@@ -1,9 +1,11 @@
-"""Starts and stops the fallback, through which pods on the host network reach Services without cluster IPs.
+"""Starts and stops the fallback, through which host network pods reach Services if cluster IPs do not work.
 
 The fallback is part of the node agent (Orchestra's kubelet), and Kubernetes has nothing like it. It gives
 each Service a loopback address (`services.py`), and writes the Services' names into the pods' /etc/hosts
 (`hosts_files.py`). `node_network.py` turns it on if no nftables rules translate cluster IPs in the host
 network. `services.py` and `hosts_files.py` are not imported before that.
+
+The host network is used by pods with hostNetwork, and by all pods of a node that has no pod network.
 """
 
 import asyncio
@@ -83,14 +85,14 @@ class Fallback:
         from orchestra_agent.network.fallback.services import LoopbackServices
 
         if self._services is None:
-            name = self._settings.name
+            node_name = self._settings.name
             # A hash of the seed chooses the range of loopback addresses to use. Several agents may run on one
             # machine, and their data directories give them different seeds.
             seed = os.fsencode(self._settings.data_dir.absolute())
             try:
                 self._services = LoopbackServices(
                     self._proxy,
-                    name,
+                    node_name,
                     self._record,
                     self._save,
                     seed=seed,
@@ -126,7 +128,7 @@ class Fallback:
             await first_of(self._switched.wait(), *parts)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Returns, for each port of a Service, the proxy's loopback address and port that pods connect to."""
+        """Returns a pair for each port of a Service: the loopback address and port for it, and its spec."""
         return self._services.places(service) if self._services is not None else []
 
     async def write_names(self, pod: core.Pod) -> None:

@@ -54,9 +54,8 @@ class PortBalancer:
         # which removes all pods of an idle Service, and starts them again for the next connection.
         # The gate holds connections until a pod has started. It is None if the Service cannot scale to zero.
         self.gate: ConnectionGate | None = None
-        # True after a restart of the agent, while its only copy of the Service is the one from its disk. The
-        # Service may have been scaled to zero since that was saved, so connections wait longer for an
-        # endpoint.
+        # True if the Service can scale to zero, and the restarted agent so far knows it only from its disk.
+        # Its pods may have been removed since then, so connections wait longer for an endpoint.
         self.may_be_asleep = False
         # The number of open TCP connections from clients. Unlike `active`, it includes those that have no
         # endpoint yet.
@@ -75,7 +74,10 @@ class PortBalancer:
     def choose(
         self, client: str, tried: set[Address], now: float, unhealthy: Container[Address] = ()
     ) -> Address | None:
-        """Returns an endpoint that is not in `tried`, or None. An unhealthy endpoint is the last resort."""
+        """Returns an endpoint that is not in `tried`, or None.
+
+        An endpoint that has refused a connection or timed out is in `unhealthy`, and is the last resort.
+        """
         candidates = [a for a in self._addresses if a not in tried] if tried else self._addresses
         if not candidates:
             return None

@@ -1,7 +1,7 @@
 """The userspace proxy's part in scaling to zero (docs/scale-to-zero.md).
 
-This proxy runs in the node agent's process, and forwards the traffic of Services that nftables rules cannot
-serve.
+The proxy runs in the node agent. It forwards Service traffic where nftables rules cannot, for example from
+a node port to endpoints of another IP family.
 
 A Service *sleeps* while its workload is scaled to zero. The proxy then holds its TCP connections and UDP
 datagrams, asks the master (the control plane) to scale the workload up, and delivers them once a pod listens.
@@ -69,8 +69,7 @@ class SleepingPorts:
         self.held_connections = HeldConnections(waker.wake)
         self._ports_of = ports_of
         self._now = asyncio.get_running_loop().time
-        # A port has an entry exactly while its delivery task runs. New datagrams then queue up, to stay in
-        # order.
+        # A port has an entry exactly while its delivery task runs. New datagrams then queue behind the rest.
         self._datagrams: dict[PortBalancer, _Datagrams] = {}
         # The sum of the sizes of all held datagrams.
         self._size = 0
@@ -83,9 +82,8 @@ class SleepingPorts:
         `sleeps` is whether the Service is scaled to zero now.
         """
         if port.gate is None:
-            # The gate calls `opened` when it stops waiting for a new endpoint to listen. With
-            # `waits_for_half_closed` it keeps holding a client that has sent a FIN, which may still want a
-            # response.
+            # The gate calls `opened` when it stops waiting for a new endpoint to listen.
+            # `waits_for_half_closed` keeps holding a client that has sent a FIN, and may still want a reply.
             port.gate = ConnectionGate(
                 self.held_connections,
                 service="/".join(port.route.service),
@@ -119,6 +117,7 @@ class SleepingPorts:
             self._size += size
         port.used_at = self._now()
         if port.gate is not None and port.gate.is_asleep:
+            # This asks the master to scale the workload up.
             self.held_connections.wake(port.gate.service)
         return True
 

@@ -2,8 +2,9 @@
 
 SPDY runs either directly on an upgraded HTTP connection, or tunnelled in a WebSocket. The client opens
 streams as it needs them, and each becomes a `StreamChannel` for the handlers in `commands.py` and `ports.py`.
-Its `inbox` buffers the bytes that the client has sent, and its asyncio Event `reset` is set if the client
-aborts the stream. `spdy.py` encodes frames, and decodes the received ones into "events", such as `spdy.Data`.
+A channel's `inbox` buffers the bytes that the client has sent, and its asyncio Event `reset` is set if the
+client aborts the stream. `spdy.py` encodes frames, and decodes the received ones into "events", such as
+`spdy.Data`. `is_last` is SPDY's FIN flag: the sender has no more data for the stream.
 """
 
 import asyncio

@@ -4,8 +4,8 @@ A pod's *load* is its CPU and memory usage, and a *window* is the time over whic
 A node agent reports on its own initiative a pod whose load has *risen* sharply, or that is *fresh* (measured
 for the first time). But suppose that all traffic has moved from pod A to pod B. Then B's new value plus A's
 outdated one is twice the real load, and the autoscaler would add needless pods. So such a report triggers a
-*resample*, which queries all pods of the autoscaler, and stores the answers together. Every report of an
-agent passes through this module. A *key* identifies an autoscaler.
+*resample*, which queries all pods of the autoscaler, and stores the answers together. All load reports pass
+through this module. A *key* identifies an autoscaler.
 """
 
 import asyncio
@@ -23,11 +23,11 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # How long a resample waits for answers. The pods of a slower node keep their older values until it answers.
 ANSWER_SECONDS: Final = 0.5
-# The maximum age of an agent's latest measurement, at which the window of its answer ends. The nodes that did
-# not trigger a resample are asked for a window that is shorter by this time. For example, if the triggering
-# report covers the last 2 s, they are asked for 1.5 s. Even if that window ended 0.5 s ago, it then begins no
-# earlier than the report's, and so does not include traffic from before the move.
-SAMPLE_MS: Final = 500
+# An agent answers a query from its latest sample, which may be this old. So the nodes that did not trigger a
+# resample are asked for a window that is shorter by this time. For example, if the triggering report covers
+# the last 2 s, they are asked for 1.5 s. Even if that window ended 0.5 s ago, it then begins no earlier than
+# the report's, and so does not include traffic from before the move.
+SAMPLE_AGE_MAX_MS: Final = 500
 # The pause after a resample: a fixed part, and a part for each pod. Without it, a rollout of many pods would
 # cause resamples all the time.
 PAUSE_SECONDS: Final = 0.5
@@ -40,7 +40,7 @@ class _ResampleRequest:
 
     # The shortest window among the reports that have caused the request.
     window_ms: int
-    # For each node whose report has caused the request: the uids of its pods that have risen.
+    # For each node whose report has caused the request: the uids of its pods whose load has risen.
     risen: dict[str, list[str]] = field(default_factory=dict)
 
 
@@ -127,7 +127,7 @@ class LoadResampler:
             if session is not None and session.follows_loads:
                 asked[node] = session
         for node, session in asked.items():
-            window_ms = request.window_ms - (0 if node in request.risen else SAMPLE_MS)
+            window_ms = request.window_ms - (0 if node in request.risen else SAMPLE_AGE_MAX_MS)
             query = agent.LoadQuery(id=id_, uids=pods[node], window_ms=window_ms)
             session.outbox.send(agent.MasterMessage(load_query=query))
             resample.awaited.add(node)

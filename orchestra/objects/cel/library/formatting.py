@@ -3,9 +3,9 @@
 As in Go, a "clause" is a placeholder such as `%.2f`, and its "verb" is the final letter. A value's "kind" is
 the name of its CEL type, such as "int" or "list".
 
-`run` is the state of one evaluation, which may do only a limited amount of "work": one unit is visiting one
-value, or creating a few characters. `run.charge_work(units)` and `run.charge_string(characters)` count
-towards that limit, and raise an exception when it is exceeded.
+`run` is the state of one evaluation, which has a limited budget of "work" units. `run.charge_work(units)`
+spends units directly, and `run.charge_string(characters)` spends those for creating a string of that length.
+Both raise an exception when the budget is exceeded.
 """
 
 import math
@@ -27,7 +27,7 @@ from orchestra.objects.cel.values import Duration, Timestamp, TypeValue, kind_of
 _PIECE: Final = re.compile(r"([^%]+)|%(?:\.([0-9]*))?(.?)", re.DOTALL)
 _PRECISION_MAX: Final = 999
 _WORK_PER_ELEMENT: Final = 4
-# The kinds int, uint, double, bool, string and bytes, and those of durations and timestamps.
+# int, uint, double, bool, string, bytes, duration and timestamp. These are also the types that `<` accepts.
 _SCALARS: Final = tuple(cel_type.value_kind for cel_type in COMPARABLE)
 _INTEGERS: Final = ("int", "uint")
 _HEX: Final = (

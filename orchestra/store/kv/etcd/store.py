@@ -100,6 +100,7 @@ class EtcdStore:
         store = cls(connection, answer.header.revision, answer.header.cluster_id)
         try:
             async with asyncio.timeout(timeout_seconds):
+                # This waits until the ChangeStream is open.
                 await store._watches.ready()
         except BaseException as error:
             await store.close()
@@ -219,7 +220,7 @@ class EtcdStore:
                 request=request,
             )
         except FutureRevision as error:
-            # etcd's error has no revisions. Add the one that was asked for, and the newest known one.
+            # etcd's error has no revisions. Add the one at which the request reads, and the newest known one.
             raise FutureRevision(requested_revision(request), self._revision) from error
         except Compacted as error:
             raise await self._compacted_error() from error
@@ -331,8 +332,7 @@ class EtcdStore:
 
     async def _compacted_error(self) -> Compacted:
         """Returns a Compacted error with the compact revision, which etcd's own error lacks."""
-        # etcd reveals that revision only when it refuses a watch that starts too early, so start such a
-        # watch.
+        # etcd reveals that revision only when it refuses a watch that starts too early, so start one.
         stream = self._open_stream(start_revision=1)
         try:
             async with asyncio.timeout(self._connection.timeout_seconds):

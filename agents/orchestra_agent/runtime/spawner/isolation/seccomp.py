@@ -124,6 +124,7 @@ _RETURN = 0x06
 _NUMBER = 0
 _ARCHITECTURE = 4
 _FIRST_ARGUMENT = 16
+_INSTRUCTION_BYTES = 8
 
 
 def _instruction(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
@@ -131,8 +132,7 @@ def _instruction(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
     return struct.pack("=HBBI", code, yes, no, value)
 
 
-# A verdict is the BPF code that decides a call. These return SECCOMP_RET_ALLOW, or SECCOMP_RET_ERRNO with an
-# errno.
+# A verdict is the BPF code that decides a call. These three return SECCOMP_RET_ALLOW or SECCOMP_RET_ERRNO.
 _ALLOWED = _instruction(_RETURN, 0x7FFF0000)
 _REFUSED_CALL = _instruction(_RETURN, 0x00050000 | _EPERM)
 _NO_SUCH_CALL = _instruction(_RETURN, 0x00050000 | _ENOSYS)
@@ -160,7 +160,7 @@ def _match_first_argument(values: tuple[int, ...], verdict: bytes, otherwise: by
 
 
 def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
-    """Returns the instructions for one architecture, each of which has its own system call numbers."""
+    """Returns the instructions for one architecture. `of_image` says whether the container runs an image."""
     _, clone_number, socket_number = _ARCHITECTURES[architecture]
     refused = (*_REFUSED, *_REFUSED_TO_IMAGES) if of_image else _REFUSED
     # The verdict for each system call that is not simply allowed, by its number.
@@ -203,7 +203,7 @@ def _search(ranges: list[tuple[int, bytes]]) -> bytes:
         return ranges[0][1]
     middle = len(ranges) // 2
     below = _search(ranges[:middle])
-    skip_below = _instruction(_AT_LEAST, ranges[middle][0], yes=len(below) // 8, no=0)
+    skip_below = _instruction(_AT_LEAST, ranges[middle][0], yes=len(below) // _INSTRUCTION_BYTES, no=0)
     return skip_below + below + _search(ranges[middle:])
 
 
@@ -218,6 +218,6 @@ def default_filter(machine: str, capabilities: int, of_image: bool = False) -> b
     for architecture in _ARCHITECTURES_BY_MACHINE[machine]:
         rules = _rules(architecture, capabilities, of_image)
         audit_arch, *_ = _ARCHITECTURES[architecture]
-        skip_rules = _instruction(_JUMP, len(rules) // 8)
+        skip_rules = _instruction(_JUMP, len(rules) // _INSTRUCTION_BYTES)
         program += _instruction(_EQUAL, audit_arch, yes=1, no=0) + skip_rules + rules
     return program + _REFUSED_CALL

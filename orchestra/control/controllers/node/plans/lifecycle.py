@@ -18,8 +18,8 @@ While many nodes are lost (16 or more by default), but not all, the lost nodes a
 EndpointSlice controller then treats their pods as not ready, without waiting for each pod's status to be
 written.
 
-A StatefulSet's pod must not be replaced while it may still run on a lost node. An annotation selects one of
-two protections (`objects.pods.fencing`):
+A StatefulSet's pod must not be replaced while it may still run on a lost node. The pod's annotation
+`orchestra.dev/at-most-one` selects one of two protections, with the value "true" or "pinned":
 
 - A pod that *needs a lease* runs only while the master keeps confirming its agent's heartbeats. (No Lease
   object is involved.) The agent stops the pod when the last confirmation is `lease_ns` old, and the pod is
@@ -108,12 +108,12 @@ class NodeObserved:
     disruption: Disruption = Disruption.NONE
     # When the node was lost. Meaningful only in the state LOST.
     lost_at_ns: int = 0
-    # For AWAITED and RESTARTING, the agent's deadline for connecting. For SHUTTING_DOWN, the time at which
-    # the critical pods are evicted. None in the other states.
+    # For AWAITED and RESTARTING, the agent's deadline for connecting. For SHUTTING_DOWN, when the pods with a
+    # system-critical priority are evicted. None in the other states. The node is reconciled at that time.
     awaited_until_ns: int | None = None
     # The time until which a lost node keeps its pods because of a disruption or a wave.
     evict_not_before_ns: int = 0
-    # The duration of the agent's lease.
+    # How long the agent may run the pods that need a lease after its last confirmed heartbeat.
     lease_ns: int = LEASE_MS * NS_PER_MS
     # When each NoExecute taint was first seen, by (key, value). tolerationSeconds count from that time.
     taints_seen_ns: Mapping[tuple[str, str], int] | None = None
@@ -271,7 +271,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
     if observed.agent is AgentState.SHUTTING_DOWN:
         if observed.shutdown is None:
             return (), None
-        # Pods with a system-critical priority are evicted after all others, or at `critical_at_ns`.
+        # Pods with a system-critical priority are evicted after all others, or at their deadline if sooner.
         evicted = pods_to_evict(observed.pods, observed.shutdown, now_ns)
         return tuple(Eviction(pod, force=False, grace_s=grace_s) for pod, grace_s in evicted), None
     lost = observed.agent is AgentState.LOST
