@@ -157,15 +157,16 @@ def _run_command_line(arguments: Sequence[str]) -> int:
 
 def _run_async_command(invocation: Invocation) -> int:
     """Runs a command that is a coroutine, as all but the standalone ones are. Returns the exit code."""
-    # Importing asyncio is slow, so a short command such as `get pods` is first run with a simple blocking
-    # client. `run_blocking` returns None in cases that this client cannot handle, such as a paginated list.
-    # The command is then run from the start with the asyncio client.
-    code = invocation.run_blocking() if invocation.is_short_read else None
+    # Importing asyncio is slow, so some commands, such as `get pods`, are first tried with a simple blocking
+    # API client. `run_blocking` returns None in cases that this client cannot handle, such as a paginated
+    # list. The command is then run from the start with the asyncio client.
+    suits_blocking_client = invocation.is_short_read
+    code = invocation.run_blocking() if suits_blocking_client else None
     if code is not None:
         return code
     import asyncio
 
-    # The entry point has disabled Python's garbage collector (`gc`) to start faster.
+    # Python's garbage collector (`gc`) has been disabled until now, to start faster.
     resume_collections()
     try:
         return asyncio.run(_run_interruptibly(invocation))
@@ -265,7 +266,8 @@ def parse_command_line(
         command, rest = _load_command(verb, rest)
         name = command.name
         parsed = parse((*command.flags, *GLOBAL_FLAGS), rest)
-        # The arguments after `--` are ordinary ones, unless the verb takes a command to run in a container.
+        # `takes_command` is set for verbs such as `exec`, where the arguments after `--` are a program to run
+        # in a container. For other verbs they are ordinary arguments.
         if not command.takes_command:
             parsed.arguments += parsed.trailing_arguments or []
             parsed.trailing_arguments = None
@@ -380,7 +382,7 @@ if __name__ == "__main__":
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import skip_last_collections
 
-    # Each call saves time. This one disables Python's garbage collector (`gc`) during the start.
+    # Disables Python's garbage collector (`gc`), to start faster.
     pause_collections()
     # Loads modules directly from their .pyc files.
     use_fast_imports()

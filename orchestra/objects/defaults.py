@@ -1,7 +1,7 @@
 """Kubernetes' defaults for pods, and for other parts of objects that several kinds share.
 
 Defaults are stored in the object, so that every reader sees the same values. Each kind sets its defaults in
-its module in `orchestra.objects.strategies`, which calls these functions. All of them work in place.
+its module in `orchestra.objects.strategies`, which calls these functions. They modify their argument.
 
 As a rule, a default does not replace a given value, but it does replace "". It also replaces 0 in fields
 where Kubernetes cannot tell 0 from unset (an `int32` in Go, not an `*int32`), such as a probe's
@@ -92,12 +92,13 @@ def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
         return
     requests = spec.resources.requests
     limits = spec.resources.limits
+    # A Quantity message holds its text, such as "500m", in the field `string`.
     for name, amount in limit_sums.items():
         if name.startswith("hugepages-") and name not in requests and name not in limits:
             limits[name].string = str(quantity_of_bytes(amount))
-    for name, quantity in (("cpu", quantity_of_milli), ("memory", quantity_of_bytes)):
+    for name, to_quantity in (("cpu", quantity_of_milli), ("memory", quantity_of_bytes)):
         if limits and name in request_sums and name not in requests:
-            requests[name].string = str(quantity(request_sums[name]))
+            requests[name].string = str(to_quantity(request_sums[name]))
     for name, limit in limits.items():
         # Only CPU, memory and huge pages are allowed at pod level.
         if name not in requests and is_pod_level(name):

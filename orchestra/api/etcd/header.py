@@ -20,6 +20,7 @@ class HeaderFactory:
         # A message that is reused to encode headers. Any response type would do, because all of them have
         # their header in field 1.
         self._response = pb.PutResponse(header=self.at_revision(revision=0, term=0))
+        # This is a reference into `_response`, so assigning to its fields changes that message.
         self._header = self._response.header
         # The revision, the term and the bytes of the header that was encoded last.
         self._encoded = (-1, -1, b"")

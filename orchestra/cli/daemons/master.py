@@ -22,13 +22,14 @@ def run_master_command(session: Session) -> int:
     # This imports `cryptography.x509` without compiling its slow regular expressions, which shortens the
     # start. It has to run before another module imports that package.
     import_x509()
-    # `sources` merges the command line, the environment and the file. `config` turns the flags into settings
-    # with `settings_of`. SIGHUP applies changes to the flags in RELOADABLE; other flags need a restart.
+    # `sources` merges the flags of the command line, the environment and the file. `settings_of` converts
+    # them to the master's settings. A reload applies only the flags in RELOADABLE; others need a restart.
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.master.run import run_master
 
+    # `config.live` holds the current settings, and gets new ones at each reload.
     initial_settings = config.live.value
     if not initial_settings.etcd:
         # Without an external etcd, the master needs its embedded store. Import that now, because imports are

@@ -2,9 +2,8 @@
 
 An "open" cluster has neither TLS nor authentication. `cluster secure` takes it, while it runs, through the
 stages OPEN, PREPARING (the masters get their keys), MOVING (credentials work, but are optional) and SECURE.
-The masters (control plane servers) do the work, mostly the leader, which is the one that runs the
-controllers. An "agent" is a node's daemon, like the kubelet. The commands here only request each step and
-poll the SecurityStatus.
+The masters (control plane servers) do the work, mostly their elected leader. An "agent" is a node's daemon,
+like the kubelet. The commands here only request each step and poll the SecurityStatus.
 
 An "authority" is a certificate authority (CA) of the cluster. A master or a node is "behind" until it has the
 newest stage and keys, and a Secret is behind until it is encrypted with the newest key. A "join string" is
@@ -92,8 +91,8 @@ async def _secure(session: Session) -> int:
         session.print_line("The cluster is secure already.")
         return 0
     remedy = "start them with this version of Orchestra, and run this again"
-    # Each call of `secure` advances the cluster towards SECURE. With `close=False` it stops at MOVING, where
-    # callers without credentials are still accepted.
+    # Each call of `secure` advances the cluster by a step. `close=False` keeps the cluster open to callers
+    # without credentials, and so stops at MOVING.
     await _wait_for_status(
         session, lambda: session.client.secure(close=False), lambda status: status.stage >= MOVING, remedy
     )
@@ -171,6 +170,7 @@ async def _status(session: Session) -> int:
     status = await session.client.security_status()
     lines = [f"State:\t{_STAGE_DESCRIPTIONS[status.stage]}"]
     for authority in reversed(status.authorities):
+        # Certificates of a retired authority are no longer accepted. The newest authority signs new ones.
         if authority.retired:
             state = "retired"
         elif authority == status.authorities[-1]:

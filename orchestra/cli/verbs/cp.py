@@ -251,8 +251,7 @@ async def _cp(session: Session) -> int:
     if remote.namespace:
         session.settings = session.settings._replace(namespace=remote.namespace)
     try:
-        # The second result would differ from the pod only if the argument could name a workload.
-        pod, _ = await pod_named(session, remote.pod)
+        pod, _named_object = await pod_named(session, remote.pod)
     except NotFound as error:
         # In `deploy/web:/tmp`, the user probably means the Deployment `web`, but `deploy` is parsed as a
         # namespace. Explain that if the supposed namespace is the name or short name of a built-in kind.

@@ -4,12 +4,15 @@ A "fleet" is a set of hosts on which Orchestra manages a cluster over SSH. Each 
 (control plane), "agent" (node), or both, and a "release" is one build of Orchestra. Each fleet's host list is
 saved on the user's computer. `SavedFleet.known` is that list, and is empty if the fleet was never saved
 there. `SavedFleet.given` has the hosts that the user names now, as arguments or in an "inventory" file (-f).
+`SavedFleet.hosts` is the union of both.
 
 Each command opens a `FleetOperation`, whose `remotes` are all hosts. When a step fails on a host, the error
 is recorded in the host's `failure`, and the command continues with the other, `working` hosts. It reports the
-failed hosts at its end. The steps themselves are in `hosts/fleet`. A host's `installed` describes Orchestra's
-installation there. `connect_to_fleet` also locks the fleet against other changes, unless `changes` is false.
-The operation's `cluster` queries and changes the cluster, by running `orchestra` on a master's host.
+failed hosts at its end. `connect_to_fleet` also locks the fleet against other changes, unless `changes` is
+false. The operation's `cluster` queries and changes the cluster, by running `orchestra` on a master's host.
+
+For each remote, `host` is its entry in the host list, `installed` describes the installation of Orchestra
+that was found on it, and `name` is its name as a node or master.
 """
 
 import shlex
@@ -92,14 +95,15 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         backup_to_restore(session) as restore,
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
-        # A saved host's address may have changed. So read the node name that is installed on each host, and
-        # treat a host that has a saved node name as that saved host.
+        # A saved host may now have another address. This recognizes it by the node name in its installation,
+        # so that it keeps its saved settings.
         await saved.recognize(fleet, are_added=are_added)
         # A bundle is a release, packed for installation on a host.
         bundles = BundleBuilder(options.release, say=fleet.print_line)
-        inventory_hosts = {*map(target_and_port, saved.given)} if options.filename else set()
+        # The nodes of these hosts lose the labels that an earlier run has set and the file no longer lists.
+        hosts_in_file = {*map(target_and_port, saved.given)} if options.filename else set()
         # --settle is how long a restarted host must stay healthy before the next one is changed.
-        launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, inventory_hosts)
+        launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, hosts_in_file)
         # Check that the hosts are suitable. --fix also corrects the problems that can be corrected.
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
@@ -235,7 +239,8 @@ async def upgrade(session: Session) -> int:
         await _inspect_hosts(fleet)
         remotes = fleet.select_hosts(session.arguments)
         bundles = BundleBuilder(options.to, say=fleet.print_line)
-        await fleet.run_on_each(remotes, partial(prepare, bundles, await bundles.release()))
+        target_release = await bundles.release()
+        await fleet.run_on_each(remotes, partial(prepare, bundles, target_release))
         await RollingChanges(fleet, options.settle, options.drain, options.force).upgrade(release_by_host)
         if not session.arguments and len(fleet.working) == len(fleet.remotes):
             await _warn_of_unlisted_machines(fleet)
@@ -270,8 +275,8 @@ async def remove(session: Session) -> int:
         # Unreachable hosts come first.
         for remote in sorted(remotes, key=lambda each: not each.failure):
             is_unreachable = bool(remote.failure)
-            # Clear the failure, or the removal's steps would skip the host. With `is_away`, it is removed
-            # from the cluster without a drain, and Orchestra stays on its disk.
+            # Clear the failure, or the removal's steps would skip the host. `is_away` removes an unreachable
+            # host from the cluster without draining it or uninstalling Orchestra from it.
             remote.failure = ""
             work = partial(
                 removal.remove,

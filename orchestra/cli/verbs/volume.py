@@ -13,7 +13,7 @@ PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a 
 A command only writes a task into that record and watches it. A controller in the leading master (control
 plane server) does the work.
 
-A Session has the parsed command line, the API client and the output streams of one run of a command.
+`Session` holds a command's parsed arguments and flags, its API client and its output streams.
 """
 
 import time
@@ -113,7 +113,7 @@ async def _cancel(session: Session) -> int:
     volume, task = await target.update_record(change)
     if session.options.wait:
         ended = await target.follow(volume, task)
-        # A cancelled task ends as failed.
+        # A task that is cancelled in time ends as failed. Otherwise it has completed despite the request.
         if not ended.failed:
             raise OrchestraError(f'too late: claim "{claim}" {ended.message}')
     session.print_line(f"persistentvolumeclaim/{claim}: {title(task)} cancelled")

@@ -3,8 +3,8 @@
 `orchestra up` runs a local cluster and applies manifests to it.
 
 `watch_objects_until` watches the objects of a kind in a namespace until a function returns true for them. The
-function gets them as a dict with keys such as "default/web". After the given seconds it raises TimeoutError.
-`watch_object_until` does the same for one object, and passes None if it does not exist.
+function gets them as a dict with keys such as "default/web". Its last argument is a timeout in seconds, after
+which it raises TimeoutError. `watch_object_until` watches one object, and passes None if it does not exist.
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -2,8 +2,8 @@
 
 The *provider* is the administrator's program that starts and stops machines. A *shape* is a kind of node that
 it offers, and an *order* is a request to it for more nodes. Each shape has a `ShapeRecord` with its open
-orders, stored as JSON under the shape's name in one ConfigMap. A node that is being removed has an annotation
-with its *stage*. All times are seconds since the epoch.
+order, stored as JSON under the shape's name in one ConfigMap. Further requests are added to that order. A
+node that is being removed has an annotation with its *stage*. All times are seconds since the epoch.
 """
 
 import json
@@ -19,7 +19,7 @@ from orchestra.pb import core
 
 log = get_logger("demand")
 
-# The ConfigMap with the records. "Demand" refers to the nodes being started on demand.
+# The namespace and the name of the ConfigMap with the records.
 NAMESPACE = "kube-system"
 NAME = "node-demand"
 # The value of this annotation is "STAGE since TIME", with one of the three stages below.
@@ -50,7 +50,7 @@ _NO_STAGE: Final = RemovalStage("", 0)
 
 @dataclass(frozen=True, slots=True)
 class ShapeRecord:
-    """The open orders and the recent failures for one shape. The field names are stored as JSON keys."""
+    """The open order and the recent failures for one shape. The field names are stored as JSON keys."""
 
     # How many ordered nodes are not usable yet.
     coming: int = 0
@@ -97,7 +97,10 @@ class ShapeRecord:
         return replace(remaining, failures=self.failures + 1, problem=problem, retry=now + pause)
 
     def is_backing_off(self, now: int) -> bool:
-        """Whether the back-off after a failure is still running. A clock set back does not prolong it."""
+        """Whether the back-off after a failure is still running.
+
+        An end further away than the longest back-off is ignored, since the clock must have been set back.
+        """
         return 0 < self.retry - now <= LONGEST_PAUSE_SECONDS
 
     def to_json(self) -> str:

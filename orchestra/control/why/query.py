@@ -36,8 +36,8 @@ class SchedulingResult:
     answer: SchedulingExplanation
     # The plural names of the kinds that the user may not list. Each makes the simulation incomplete.
     hidden: Sequence[str]
-    # The message of an Event in which Orchestra's scheduler names the node that comes closest to fitting a
-    # pending pod. It is empty here. The CLI fills it in if the simulation is incomplete.
+    # If the simulation is incomplete, the CLI sets this to the message of the real scheduler's Event about
+    # the pending pod, which names the node that comes closest to fitting it. This module leaves it empty.
     event: str = ""
 
     @property
@@ -55,8 +55,8 @@ class SchedulingResult:
             waiting = [] if answer.pod.spec.nodeName else [answer.pod]
         if not waiting:
             return True
-        # `answer.holds` lists the reasons why no node at all may take the pod, such as a scheduling gate or a
-        # quota. The kind "scheduler" means that its schedulerName is that of another scheduler.
+        # Each of `answer.holds` is an obstacle that keeps the pod off all nodes, such as a scheduling gate or
+        # a quota. The kind "scheduler" means that the pod's schedulerName is that of another scheduler.
         if any(each.kind == "scheduler" for each in answer.holds):
             return None
         if not self.hidden:
@@ -82,8 +82,8 @@ async def explain_scheduling(
     """Returns a result for each pod or workload.
 
     Args:
-        files: maps Python's `id(obj)` to a file name, for each object that comes from a manifest. The pods of
-            such an object stay in the simulation, and leave less room for those of later objects.
+        files: maps Python's `id(obj)` to a file name, for each object that comes from a manifest. Such an
+            object is simulated as if it were applied, so its pods leave less room for later objects.
         may_write: allows dry-run creates, which show what admission does to new pods.
         compute: runs each CPU-intensive step. A master passes a function that uses a thread.
     """
@@ -97,7 +97,8 @@ async def explain_scheduling(
         # `examine` simulates scheduling the subject, and checks every node for one of its pods: the pod with
         # this uid, or else the first stuck pod.
         answer: SchedulingExplanation = await compute(partial(examine, model, subject, uid))
-        if answer.is_stuck and not model.snapshot.hidden:
+        unreadable_kinds = model.snapshot.hidden
+        if answer.is_stuck and not unreadable_kinds:
             # `nearest` maps the nodes that come closest to fitting to the reasons why they do not.
             # `full_nodes` are those of them that have too little of a resource left.
             full_nodes = [
@@ -112,7 +113,7 @@ async def explain_scheduling(
             # `advise` modifies `answer`: it adds the usage, and suggestions for how to make the pod fit.
             await compute(partial(advise, model, answer, usages))
         if subject.file:
-            # Place the manifest's pods in `model` permanently, which `examine` has not done.
+            # `examine` has left `model` unchanged. This adds the manifest's pods to it.
             simulate(model, subject)
         results.append(SchedulingResult(obj, answer, model.snapshot.hidden))
     return results

@@ -22,6 +22,7 @@ class PathFaultType(Enum):
     """The types of fault, most severe first. The name is the condition's reason, the value its message."""
 
     PacketsDoNotArrive = "this node's packets do not arrive at {nodes}, although packets come from there"
+    # "The machine's own address" is the other node's IP address, as opposed to one in its pod CIDR.
     NoAnswer = "this node gets no answer from {nodes}, not even at the machine's own address"
     PodAddressesDropped = (
         "the network to {nodes} drops packets with pods' addresses, and those of the tunnel on UDP port 4789"

@@ -35,7 +35,7 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
 
         validate_selectors(errors, obj.spec.selectors, "spec.selectors")
         for index, config in enumerate(obj.spec.config):
-            # Only the protobuf message has the level `deviceConfiguration`. Error paths follow the JSON form.
+            # The fields of `deviceConfiguration` are inlined in JSON, so the error's path omits that name.
             validate_configuration(errors, config.deviceConfiguration, f"spec.config[{index}]")
         if obj.spec.HasField("extendedResourceName"):
             # This records an error unless the value has the syntax of a label key.

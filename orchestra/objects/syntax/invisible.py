@@ -26,7 +26,7 @@ def first_anywhere(text: str) -> str:
 
 
 def around_value(text: str) -> str:
-    """Returns an invisible character that replaces a space or is at an end of an unquoted value, or else "".
+    """Returns an invisible character at an end of an unquoted value, or after its "-", "?" or "key:", or "".
 
     A value with visible non-ASCII characters is not checked: text in Persian, for example, needs zero-width
     characters.

@@ -21,11 +21,12 @@ class MemberSettings:
     # that a large store is written out less often.
     snapshot_log_bytes: int = 64 * 1024 * 1024
     snapshot_log_entries: int = 100_000
-    # How many past revisions the store keeps.
+    # Limits the past revisions that the store keeps, by their number and by the size of their values.
     retention: Retention = field(default_factory=Retention)
     # The length of a tick, which is Raft's unit of time.
     tick_ms: int = 50
-    # A leader that is silent for a random time between this and twice as long is replaced.
+    # A follower starts an election when it has not heard from the leader for a random number of ticks,
+    # between this number and twice as many.
     election_ticks: int = 10
     # The interval between the leader's heartbeats.
     heartbeat_ticks: int = 2

@@ -1,24 +1,25 @@
-"""Generates the fixed part of a node's nftables table, and documents the layout of the whole table.
+"""Generates the static part of a node's nftables table, and documents the layout of the whole table.
 
 Each node has one table for each IP family, named `orchestra-` plus an id of the node, which does the work of
 kube-proxy. `ruleset.py` calls this module, and then adds elements and chains for each frontend: an address,
-protocol and port that clients connect to. Several nodes may share a machine, so each table skips the traffic
-of the other nodes. `orchestra up` runs such a local cluster. Each of its nodes is "on loopback": the node's
-IP address is in 127.0.0.0/8.
+protocol and port that clients connect to.
 
-A `NetworkLayout` has the node's IP address and the names of its devices, and a `FamilyRanges` has the address
-ranges of one IP family. The gateway address is the node's own address in its pod CIDR, and the gateway device
-holds it. A pod device is the node's end of a pod's veth pair.
+Several nodes may share a machine, so each table skips the traffic of the other nodes. For example,
+`orchestra up` runs a whole cluster on one machine. Its nodes are "on loopback": their IPs are in 127.0.0.0/8.
+
+A `NetworkLayout` has the node's IP address and the names of its network devices, and a `FamilyRanges` has the
+address ranges of one IP family. The gateway address is the node's own address in its pod CIDR, and is
+assigned to the "gateway device". A "pod device" is the node's end of a pod's veth pair.
 
 The base chains, in the order in which a packet meets them:
 
     hook         type    chain          purpose
-    prerouting   filter  received       drops spoofed packets, and some refusals (TCP RSTs that answer a SYN)
+    prerouting   filter  received       drops spoofed packets, and refusals of connections to be retried
     prerouting   nat     arriving       DNAT for pods and other machines
     input        filter  tunnelled      accepts VXLAN packets only from nodes
     forward      filter  not_tunnelled  drops VXLAN packets that pods send to nodes
     forward      filter  forwarded      clamps the TCP MSS
-    output       filter  sent           drops some refusals that this machine sends
+    output       filter  sent           drops this machine's refusals of connections to be retried
     output       nat     from_host      DNAT for programs of this machine
     postrouting  nat     leaving        SNAT
 
@@ -35,8 +36,8 @@ The index is stored in the packet's priority (its traffic control class) until t
 it.
 
 The rules retry failed TCP connections by relying on the client, which retransmits an unanswered SYN after a
-second. They drop the SYN or its refusal to cause that retransmission, and then pick an endpoint that the
-client has not tried.
+second. They drop the SYN or its "refusal" (the RST that answers it) to cause that retransmission, and then
+pick an endpoint that the client has not tried.
 
 Source: nft(8). `sleep_rules.py` adds the chains for Services that scale to zero.
 """
@@ -89,8 +90,8 @@ def load_balancing_rules(version: int, protocol: int, count: int, endpoint_map: 
     # The chain `impatient` sets a short connection tracking timeout for unanswered SYNs.
     rules = ["jump impatient", pick_index]
     if PROTOCOL_NAMES[protocol] == "tcp" and count > 1:
-        # Pick again while this client has already tried the index. nftables has no loops, so the rule
-        # repeats.
+        # Pick again while this client has already tried the index. nftables has no loops, so the rule is
+        # written out several times.
         attempt = f"{family_keyword(version)} saddr . tcp sport . meta priority"
         rules += [f"{attempt} @tried {pick_index}"] * (_PICKS_MAX - 1)
         rules.append(f"add @tried {{ {attempt} }}")
@@ -147,7 +148,7 @@ def _sets(layout: NetworkLayout, family: FamilyRanges) -> str:
     ip = family_keyword(family.version)
     address = f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
-    # A pod number is the offset of a pod's address in the node's pod CIDR.
+    # `pod_numbers` are the offsets in the node's pod CIDR that pods may get as their addresses.
     pod_ips = (str(family.node_cidr[number]) for number in layout.pod_numbers)
     hairpins = ", ".join(f"{pod_ip} . {pod_ip}" for pod_ip in pod_ips)
     return f"""
@@ -372,7 +373,7 @@ def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bo
 def tunnel_guard(layout: NetworkLayout) -> str:
     """Returns the rules that let only nodes send packets into the tunnel, as VXLAN has no authentication."""
     version = layout.address.version
-    # Each node receives at its own VXLAN network identifier, which is derived from its first pod CIDR.
+    # Packets for this node carry its own VXLAN network identifier, which is derived from its first pod CIDR.
     vni = vni_of(layout.families[0].node_cidr)
     return f"""table {family_keyword(version)} {layout.names.table} {{
     # The addresses of all nodes of the cluster.

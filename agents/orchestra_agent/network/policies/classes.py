@@ -8,7 +8,9 @@ addresses of one class needs only one entry for each local pod (see `table.py`).
 
 Groups and ranges are classified separately. So an address has a class for the groups that it is in (if any),
 a class for the ranges that cover it (if any), and always the class {ANY_PEER}, whose number is ANY_CLASS.
-`model.py` uses this module. Each `SetChange` adds elements to a named nftables map, or deletes them.
+ANY_PEER is the peer of a rule that allows all addresses.
+
+Each `SetChange` adds elements to a named nftables map, or deletes them.
 """
 
 from bisect import bisect_right
@@ -73,7 +75,7 @@ class AddressClasses:
         return numbers
 
     def set_members(self, peers: Mapping[str, AddressClass]) -> Iterator[SetChange]:
-        """Sets the groups that these addresses belong to, and yields the changes of the table's maps."""
+        """Sets the groups of each address in `peers`, and yields the changes of the table's maps."""
         for address, new in peers.items():
             if (old := self._members.get(address, frozenset())) == new:
                 continue
@@ -90,7 +92,8 @@ class AddressClasses:
     def set_ranges(self, ranges: Mapping[str, str]) -> Iterator[SetChange]:
         """Sets the ranges of all rules, and yields the changes of the table's maps.
 
-        `ranges` maps each rule's ranges to the namespace of a policy that has them.
+        Each key of `ranges` is the "FIRST-LAST,..." text of a rule. Its value is the namespace of a policy
+        with that rule, which decides what is left out if OVERLAPS_MAX is exceeded.
         """
         if ranges == self._ranges:
             return
@@ -140,7 +143,7 @@ class AddressClasses:
 
 
 def _could_be_port_set_number(number: int) -> bool:
-    # Port set n has the number `ports_number(n)`, whose upper 16 bits are n.
+    # `ports_number(n)` is the number in nftables of the nth set of allowed ports. Its upper 16 bits are n.
     return number == table.ports_number(number >> 16)
 
 

@@ -1,4 +1,4 @@
-"""Sends the HTTP GET request of a container's probe or lifecycle hook, for `handlers.py`.
+"""Sends the HTTP GET request of a container's probe or lifecycle hook. `handlers.py` calls it.
 
 The size of everything that it reads is limited. The library h11 parses the responses. It is imported at the
 first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP probes.
@@ -23,7 +23,7 @@ from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.network.kernel import netns
 
 _HEAD_BYTES_MAX = 64 << 10
-# Read up to this much of a body, so that closing the connection does not interrupt a short response.
+# A body is read up to this size before the connection is closed, so that a server can finish a short one.
 _BODY_BYTES_MAX = 10 << 10
 _REDIRECTS_MAX = 10
 _USER_AGENT = f"kube-probe/{KUBERNETES_VERSION.rpartition('.')[0]}"
@@ -162,8 +162,8 @@ async def connect(host: str, port: int) -> socket.socket:
 
     Raises: HttpFailure.
     """
-    # An agent without root keeps the routes to pods in a separate network namespace. `socket_towards` creates
-    # the socket in that namespace if `host` is an address of the pod network.
+    # If the agent runs without root, pods can only be reached from another network namespace than the
+    # agent's. `socket_towards` creates the socket in the namespace from which `host` is reachable.
     connection = netns.socket_towards(host, socket.SOCK_STREAM)
     try:
         await asyncio.get_running_loop().sock_connect(connection, (host, port))

@@ -24,7 +24,7 @@ from orchestra_agent.volumes.failures import VolumeFailure
 
 log = get_logger("agent.volumes")
 
-# Any user of a container may write.
+# A container may run as any user ID, and must be able to write to its volume.
 _DATA_MODE = 0o777
 
 
@@ -42,8 +42,8 @@ class DiskFolders:
     """Implements `provisioner.VolumeFolders` on the node's real disks.
 
     `are_mounted` is true if each volume's `data` folder is bind-mounted into its containers. Only the agent's
-    user may then enter a home. Orchestra can also run containers without mounts of their own. Those open
-    `data` by its path on the node, so every user must be able to pass through the home.
+    user may then enter a home. It is false on a node that runs containers without a mount namespace. These
+    open `data` by its path on the node, so every user must be able to pass through the home.
     """
 
     def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:

@@ -40,8 +40,8 @@ class InventoryHost:
     roles: frozenset[str] = frozenset()
     # Further arguments for ssh.
     ssh_options: tuple[str, ...] = ()
-    # The command-line flags for the master and for the node agent on this host, as {flag name: value}. They
-    # include those that the inventory sets for all hosts. The value of `agent["labels"]` is itself a mapping.
+    # The command-line flags for the master and for the node agent on this host, as {flag name: value},
+    # including those that the inventory sets for all hosts. `agent["labels"]` is a dict of node labels.
     master: Mapping[str, object] = field(default_factory=dict, hash=False)
     agent: Mapping[str, object] = field(default_factory=dict, hash=False)
 

@@ -52,8 +52,8 @@ class AutoscalerHistory:
     # Like `lows`, but it omits a decrease that may be only a pause in the load. The stabilization window for
     # scaling up uses this series.
     lasting_lows: Series = ()
-    # Like `highs`, but of recommendations that ignore CPU spikes. The scale-up policies are also applied to
-    # the recent maximum of this series, so that repeated spikes do not each add more replicas.
+    # Like `highs`, but of recommendations that ignore CPU spikes. The replicas that a spike may add are
+    # counted from the recent maximum of this series, so that repeated spikes do not each add more.
     sustained: Series = ()
     # The replicas that the autoscaler has added, and as negative numbers those that it has removed.
     changes: Series = ()
@@ -62,6 +62,7 @@ class AutoscalerHistory:
     # For each pod that has recently stopped serving: (since when, until when) it served.
     past_serving_periods: tuple[tuple[int, int], ...] = ()
     # Since when at least one of the autoscaler's metrics has had no measurements, or None if all have some.
+    # Missing measurements count as a failure only after they have been awaited for a while.
     waiting_since_ns: int | None = None
 
     def with_serving(self, uids: Iterable[str], now_ns: int) -> "AutoscalerHistory":
