@@ -64,8 +64,8 @@ class Session:
         self.options: Any = parsed.options
         # The positional arguments after the command's name.
         self.arguments = parsed.arguments
-        # The arguments after `--`, as in `exec POD -- ls -l`. None if there is no `--`, or if the verb treats
-        # them as positional arguments.
+        # The arguments after `--`, as in `exec POD -- ls -l`. None if there is no `--`, or if the command
+        # treats them as positional arguments.
         self.trailing_arguments = parsed.trailing_arguments
         # The long names of the flags that appear on the command line.
         self.given_flags = parsed.given_flags
@@ -107,7 +107,7 @@ class Session:
             self.warn(f"Warning: {warning}")
 
     async def custom_kinds(self) -> "list[CustomKind]":
-        """Returns a CustomKind for each served version of each CRD. It asks only once. Raises: ApiError."""
+        """Returns a CustomKind for each served version of each CRD. It caches them. Raises: ApiError."""
         if self._custom_kinds is None:
             from orchestra.objects.kinds.served import CustomKind
 
@@ -116,7 +116,7 @@ class Session:
 
     @property
     def _field_manager(self) -> str:
-        """The field manager for managedFields. Each verb has its own name, as with kubectl."""
+        """The field manager for managedFields. It is named after the command, as with kubectl."""
         name = "client-side-apply" if self._verb in ("apply", "diff") else self._verb
         return getattr(self.options, "field_manager", "") or f"orchestra-{name}".removesuffix("-")
 
@@ -168,7 +168,7 @@ class Session:
     def error_lines(self, error: Exception) -> list[str]:
         """Returns the lines to print on standard error for an error.
 
-        They explain --server if no server was configured and no master runs on this machine.
+        After a failed connection with no server configured, they also explain how to name one.
         """
         lines = format_error(error)
         if not self.settings.is_server_configured and is_connection_failure(error):

@@ -12,12 +12,12 @@ from orchestra_agent.node.damaged_files import move_aside
 
 log = get_logger("agent")
 
-# Pods' volumes are below the directory, so every Unix user may traverse it. Only its owner may list it.
+# Every Unix user may traverse the directory, since pods' volumes are in it. Only its owner may list it.
 DATA_DIR_MODE = 0o711
 # The agent's umask.
 FILES_UMASK = 0o022
-# A file in the data directory of an agent that runs without root. Such an agent keeps its pod network in a
-# separate network namespace. The file has that namespace's ID, which the agent needs after a restart.
+# A file in the data directory of an agent that runs without root. Such an agent puts its pods in a separate
+# network namespace. The file has Orchestra's name for that network, so that a restarted agent joins it again.
 NETWORK_FILE = "network"
 
 

@@ -69,11 +69,11 @@ class BlockingChannel:
     ) -> None:
         """Connects to HOST:PORT. `seconds` holds the timeouts for connecting and for a response.
 
-        has_others: the caller has other servers to try, so use shorter timeouts if this one is silent.
+        has_others: the caller has other servers to try, so give up sooner if this one sends nothing.
         """
-        connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
-        # The timeout of one read. `_exchange` sets it to `_seconds` once the server has sent its first bytes.
-        self._read_timeout_seconds = FIRST_BYTES_SECONDS if has_others else self._seconds
+        connect_seconds, self._response_seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
+        # The timeout of one read. It becomes `_response_seconds` once the server has sent its first bytes.
+        self._read_timeout_seconds = FIRST_BYTES_SECONDS if has_others else self._response_seconds
         self._keepalive = FAILOVER_KEEPALIVE if has_others else CLIENT_KEEPALIVE
         host, _, port = address.rpartition(":")
         if not host or not port.isdecimal() or int(port) > 65535:
@@ -123,7 +123,7 @@ class BlockingChannel:
 
         Raises: BlockingCallError, also when the server answers with an error.
         """
-        deadline = time.monotonic() + self._seconds
+        deadline = time.monotonic() + self._response_seconds
         call = self._begin(method, request, metadata, is_unary=True)
         try:
             while call.trailers is None:
@@ -166,11 +166,12 @@ class BlockingChannel:
         block = fixed_request_block(method, self._authority, self._scheme, "orchestra")
         # The timeout and the metadata follow them.
         sender.send_headers(
-            stream, block + per_call_request_block(self._seconds if is_unary else None, metadata)
+            stream, block + per_call_request_block(self._response_seconds if is_unary else None, metadata)
         )
         # A gRPC message's prefix has the flag "compressed", here 0, and the length.
         sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=is_unary)
-        # The buffer splits the response into gRPC messages. With `single`, it accepts exactly one message.
+        # The buffer splits the response into gRPC messages. With `single`, it accepts exactly one message,
+        # and with `compressible` also compressed ones.
         return _Response(
             stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
         )
@@ -185,7 +186,7 @@ class BlockingChannel:
         while output := http2.sender.take_output():
             self._socket.sendall(output)
         data = self._socket.recv(_READ_BYTES)
-        self._read_timeout_seconds = self._seconds
+        self._read_timeout_seconds = self._response_seconds
         if not data:
             raise BlockingCallError(causes.CLOSED)
         for kind, stream, value, ended in http2.receive(data, time.monotonic()):

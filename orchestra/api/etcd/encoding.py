@@ -19,7 +19,7 @@ from orchestra.store.mvcc.model import Event, EventType, KeyValue, PutResult, Ra
 
 # Watch responses are split at this size where possible. It is the size at which etcd fragments its own.
 RESPONSE_BYTES: Final = 2 * 1024 * 1024
-# The size limit of each cache.
+# The size limit of one encoder's cache.
 _CACHE_BYTES_MAX: Final = 4 * 1024 * 1024
 # The estimated memory of a cache entry, apart from its data.
 _ENTRY_OVERHEAD_BYTES: Final = 256

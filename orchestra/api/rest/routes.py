@@ -4,11 +4,13 @@
 are derived from the store's registry of kinds, which changes with the CustomResourceDefinitions.
 `assembly.py`, which sets up the REST API, adds all others.
 
-A `Resource` is a kind in one API group and version. Several can share their objects, as Events do in v1 and
-in events.k8s.io/v1. Their attribute `stored` is then the same `Kind`.
+A `Resource` is a kind in one API group and version, and its `message` is the protobuf class of its objects.
+Several can share their objects, as Events do in v1 and in events.k8s.io/v1. Their attribute `stored` is then
+the same `Kind`.
 
 A `RestRoute` is one resource or subresource. Its first arguments are the API version, a name such as `pods`
 or `pods/log`, the kind of its request and response bodies, and a function that returns their protobuf class.
+`kind_api_version` is the apiVersion of those bodies, if it differs from the one in the path.
 """
 
 import asyncio

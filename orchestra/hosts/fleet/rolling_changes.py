@@ -70,8 +70,8 @@ class RollingChanges:
         upgraded = list[tuple[RemoteHost, str]]()
         # The order is: hosts with only a node agent, then the follower masters, then the leader.
         for remote in await fleet.in_restart_order(targets):
-            # `fallback` is the release to roll back to, which `apply` records on the host during a change. It
-            # is still set only if an earlier command was interrupted, so the current release is unchecked.
+            # `apply` records `fallback`, the release to roll back to, on the host during a change. If it is
+            # still set, an earlier command was interrupted, and the current release may not be healthy.
             former_release = remote.installed.fallback or remote.installed.release
             if await fleet.run_on(remote, partial(self.apply, release=targets[remote])):
                 upgraded.append((remote, former_release))
@@ -138,8 +138,8 @@ class RollingChanges:
     async def _check_health(self, remote: RemoteHost, ready_pods: Collection[str]) -> None:
         """Raises OrchestraError unless a changed host is healthy.
 
-        Its node must run a test pod, and its services must keep their process ids for `settle_seconds`. The
-        pods in `ready_pods`, which were ready before the change, must be ready again or be deleted.
+        A test pod must succeed on its node, and its services must keep their process ids for
+        `settle_seconds`. The `ready_pods`, which were ready before the change, must be ready again or gone.
         """
         cluster = self.fleet.cluster
         remote.show_step("checking its health")
@@ -168,6 +168,7 @@ class RollingChanges:
         cluster = self.fleet.cluster
         ready_pods = await self._ready_pods(remote)
         async with cluster.drained(remote, force=self.force):
+            # Fails if this host runs a master and another master is down already.
             await cluster.check_may_stop(remote.name)
             await remote.reboot()
             for role in remote.installed.roles:

@@ -1,8 +1,8 @@
 """The program of a child process of a master (a control plane server) that runs as several processes.
 
-A child runs either an API server, or the scheduler, the controllers and the connections to the node agents.
-In this file, "control plane" means only the latter three. They run only on the master that is the leader.
-The parent process has the store and the listening socket, and starts this program in `process.py`.
+A child runs either an API server or the "control plane", which in this file means only the scheduler, the
+controllers and the connections to the node agents. These run only on the master that is the leader. The
+parent process has the store and the listening socket, and starts this program in `process.py`.
 
 The arguments are the child's name, the parent's version, and three file descriptors: the link (a socket for
 calls between parent and child), the socket on which the parent hands over client connections, and the shared
@@ -75,17 +75,17 @@ class Child:
         self._name = name
         self._link = link
         self._startup = startup
-        self._live = LiveSettings(settings)
+        self._live_settings = LiveSettings(settings)
         self._stop = asyncio.Event()
         self._silent_intervals = 0
-        # The master's copy of the cluster's cryptographic keys. `hosts` are the names in its TLS certificate.
+        # The cluster's CAs and cryptographic keys. `hosts` are the names in this master's TLS certificate.
         keys = MasterKeys(settings.name, settings.key_file, startup.hosts, startup.keys)
         audit = LinkedAudit(settings.audit, link, MASTER_PREFIX + settings.name)
         # Authenticates, authorizes and rate-limits API calls. With `trusts_local`, root and the master's own
         # Unix user need no credentials on this machine.
         self._gate = Gate(keys, settings.caller_limits, audit, trusts_local=settings.trusts_local)
-        # Rate limits apply to all processes together. `unshared` accumulates what callers use at this
-        # process, until `exchange` reports it.
+        # Rate limits apply to all processes together. `unshared` counts the requests and streams of callers
+        # at this process that `exchange` has not yet reported to the parent.
         self._gate.usage.unshared = Charges()
         # The interface to the store, to the leader election and to the list of masters.
         self._backend = LinkedBackend(link, LinkedStore(link, revision), self._gate, startup.state)
@@ -97,7 +97,11 @@ class Child:
         # `assemble` creates the components of a master's process, such as its API server. `started_seconds`
         # is the Unix time at which the parent started.
         async with assemble(
-            backend, self._live, loop_monitor, started_seconds=startup.started_seconds, is_parent=False
+            backend,
+            self._live_settings,
+            loop_monitor,
+            started_seconds=startup.started_seconds,
+            is_parent=False,
         ) as parts:
             self._parts = parts
             server = parts.server
@@ -173,6 +177,7 @@ class Child:
                 backend.election.update(leader=None)
 
     async def _all_metrics(self) -> Metrics:
+        """Returns the metrics of all processes of the master, which the parent collects."""
         return merge_metrics(await self._link.call("scrape_all"))
 
     def update_state(self, state: MasterState) -> None:
@@ -186,7 +191,7 @@ class Child:
 
     def update_settings(self, settings: MasterSettings) -> None:
         """Applies the settings after the parent has reloaded its configuration."""
-        self._live.set(settings)
+        self._live_settings.set(settings)
         self._gate.reconfigure(settings.caller_limits, settings.audit)
 
     async def exchange(self, state: MasterState, charges: Charges) -> Charges:
@@ -209,10 +214,10 @@ class Child:
 
     async def backup_parts(self, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
         """Yields the chunks of pushed images and of volume data, for a scheduled backup."""
-        parts = self._parts.server.backups.parts(images=images, volumes=volumes)
-        async with contextlib.aclosing(parts):
-            async for part in parts:
-                yield part
+        chunks = self._parts.server.backups.parts(images=images, volumes=volumes)
+        async with contextlib.aclosing(chunks):
+            async for chunk in chunks:
+                yield chunk
 
     def stop(self) -> None:
         """Begins a graceful stop."""

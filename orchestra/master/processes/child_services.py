@@ -77,8 +77,8 @@ class ParentService(StoreService):
         self.end_upload = self._uploads.end
         # Appends a line to the audit log.
         self.add_audit_line = parts.backend.gate.audit.add_line
-        # Called with True while the control plane's informers are still syncing, and then with False. The
-        # leader election prefers a master that is not "cold", because it can start working at once.
+        # Called with True ("cold") while the control plane's informers are still syncing, and then with
+        # False. The leader election prefers a master whose informers have synced, since it can work at once.
         self.set_cold = parts.backend.set_cold
 
     async def startup_info(self) -> StartupInfo:
@@ -128,14 +128,14 @@ class ParentService(StoreService):
         The lock is released by `return_upload`, or when the stream ends, for example because the child died.
         """
         async with contextlib.AsyncExitStack() as stack:
-            draft = await stack.enter_async_context(self._uploads.use(repository, id_))
-            self._locked_uploads[id_] = draft, stack
+            partial_file = await stack.enter_async_context(self._uploads.use(repository, id_))
+            self._locked_uploads[id_] = partial_file, stack
             stack.callback(self._locked_uploads.pop, id_)
-            yield draft.path, draft.size
+            yield partial_file.path, partial_file.size
             await asyncio.Event().wait()
 
     async def return_upload(self, id_: str, size: int) -> None:
         """Unlocks an upload. `size` is the size of its file after the child's writes."""
-        draft, stack = self._locked_uploads[id_]
-        draft.update_size(size)
+        partial_file, stack = self._locked_uploads[id_]
+        partial_file.update_size(size)
         await stack.aclose()

@@ -55,8 +55,8 @@ class Authorizer(Opaque):
 
     Evaluation is synchronous, but authorization may need I/O. If `decide` does not have the decision yet, it
     raises an exception, which aborts the evaluation. The code that supplied `decide` catches it, awaits the
-    decision, and evaluates the expression again. The repetitions are few, because each check is so costly
-    that Kubernetes' cost limit for an expression allows only two.
+    decision, and evaluates the expression again. There are few such repetitions, because Kubernetes' cost
+    limit allows only two authorization checks in one expression.
     """
 
     type_name = AUTHORIZER.name

@@ -85,7 +85,7 @@ def term_matches(term: core.NodeSelectorTerm, node: LabelledNode) -> bool:
 
 
 def _satisfies(operator: str, values: Iterable[str], actual: str | None) -> bool:
-    """Whether a node's label or name satisfies a requirement. The value is None if the label is absent."""
+    """Whether `actual`, a node's label value or name, satisfies a requirement. None is an absent label."""
     match operator:
         case "In":
             return actual in set(values)

@@ -35,7 +35,7 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
 
     def set_defaults(self, obj: _ConfigurationT) -> None:
         for hook in obj.webhooks:
-            # `default_if_unset` and `set_if_absent` do the same, for a string and for an integer field.
+            # Both calls set a field only if it is absent. One is for strings, and the other for integers.
             webhooks.default_if_unset(hook, "failurePolicy", "Fail")
             set_if_absent(hook, "timeoutSeconds", 10)
             # This defaults matchPolicy, namespaceSelector, objectSelector and the scope of each rule.

@@ -49,7 +49,7 @@ _NUMBER = re.compile(
     re.ASCII | re.IGNORECASE,
 )
 # IP addresses and versions such as 1.2.3 match _NUMBER, but every parser reads them as strings.
-_ADDRESS = re.compile(r"[0-9]+(?:\.[0-9]+){2,}", re.ASCII)
+_ADDRESS_OR_VERSION = re.compile(r"[0-9]+(?:\.[0-9]+){2,}", re.ASCII)
 _DATE = re.compile(r"[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}(?:[Tt ].*)?", re.ASCII)
 
 
@@ -144,7 +144,7 @@ def _reads_as_non_string(text: str) -> bool:
     if text.lower() in _NON_STRING_WORDS:
         return True
     if text[0] != "_" and _NUMBER.fullmatch(text.replace("_", "")):
-        return _ADDRESS.fullmatch(text) is None
+        return _ADDRESS_OR_VERSION.fullmatch(text) is None
     return _DATE.fullmatch(text) is not None
 
 

@@ -11,8 +11,8 @@ I/O. `table.py` explains the sets. The terms are:
 - A set of ports (`Ports`) has spans (protocol, first port, last port). ALL_TRAFFIC allows everything. Each
   distinct set of ports has a number too.
 - A *row* belongs to one pod and direction. It is a dict from the number of a class to the ports that are
-  allowed for that class. A *cell* is one item of a row. In the kernel, a cell is an element of an nftables
-  map: its key is (class, pod's device), and its value is the number of the set of ports.
+  allowed for that class. A *cell* is one item of a row. In the kernel, a cell is an element of the nftables
+  map "ingress" or "egress": its key is (class, pod's device), and its value the number of the set of ports.
 - A *profile* is the object that computes a row from the policies (`profiles.py`). Pods with the same policies
   and named ports share one.
 
@@ -32,7 +32,7 @@ from orchestra_agent.network.policies.classes import AddressClass, AddressClasse
 from orchestra_agent.network.policies.profiles import AccessProfile, Row
 from orchestra_agent.network.policies.table import NOTHING, VALUE, Element, SetChange
 
-# The numbers for sets of ports come from a 16-bit counter (`_next_numbers`), which has only 65,534 values.
+# This stays below 65,534, which is how many different numbers `_next_numbers` has for sets of ports.
 _PORT_SETS_MAX: Final = 60_000
 # This many profiles are kept after their last pod has gone, because the next pod often needs the same one.
 _SPARE_PROFILES: Final = 8
@@ -48,11 +48,12 @@ class DesiredTableState(NamedTuple):
 
     # All pods that a policy selects, by their numbers.
     pods: Mapping[int, PodPolicies]
-    # For each changed address, the groups of pods that it now belongs to. A new table needs all addresses.
+    # For each address whose groups have changed, the groups that it is now in. The first state that a model
+    # receives must list all addresses.
     peers: Mapping[str, AddressClass]
     # The address ranges of each rule's ipBlocks, such as "10.0.0.0-10.0.0.255,10.2.0.0-10.2.0.9", mapped to
-    # the namespace of a policy with that rule. The overlaps between ranges are limited. Beyond that limit,
-    # all ranges of the namespace that has the most entries here are left out of the table.
+    # the namespace of a policy with that rule. If the ranges overlap more often than `classes.OVERLAPS_MAX`
+    # allows, all ranges of the namespace that has the most entries here are left out of the table.
     ranges: Mapping[str, str]
     # Differs from the previous state's version whenever a policy has changed.
     version: int
@@ -113,9 +114,9 @@ class PolicyTableModel:
         rows = {key: each.row for key, each in profiles.items() if each.is_isolated}
         cells = _changed_cells(before, rows)
         numbers_before = self._numbers
-        changes += self._number_ports(cell for of_row in cells.values() for cell in of_row)
-        for (pod, direction), of_row in cells.items():
-            changes += self._cell_changes(pod, direction, of_row, numbers_before)
+        changes += self._number_ports(cell for row_cells in cells.values() for cell in row_cells)
+        for (pod, direction), row_cells in cells.items():
+            changes += self._cell_changes(pod, direction, row_cells, numbers_before)
         self._rows = rows
         deletions_first = sorted(changes, key=lambda each: each.is_added)
         return _merged(deletions_first) + _merged(self._isolation_changes(before))
@@ -188,12 +189,12 @@ class PolicyTableModel:
         device = table.device_key(self._names.pod_device(pod))
         deleted: list[Element] = []
         added: list[Element] = []
-        for number, old, new in cells:
+        for class_number, old, new in cells:
             # No set of ports has the number 0.
             old_ports_number = before[old] if old else 0
             new_ports_number = self._numbers[new] if new else 0
             if old_ports_number != new_ports_number:
-                key = table.number_key(number) + device
+                key = table.number_key(class_number) + device
                 if old_ports_number:
                     deleted.append((key, NOTHING, b""))
                 if new_ports_number:
@@ -236,11 +237,11 @@ def _changed_cells(
 
 
 def _port_changes(
-    number: int, deleted: Iterable[tuple[int, int, int]], added: Iterable[tuple[int, int, int]]
+    ports_number: int, deleted: Iterable[tuple[int, int, int]], added: Iterable[tuple[int, int, int]]
 ) -> Iterator[SetChange]:
     for spans, is_added in ((deleted, False), (added, True)):
         for span in spans:
-            for name, element in table.port_elements(number, *span):
+            for name, element in table.port_elements(ports_number, *span):
                 yield SetChange(name, is_added, [element])
 
 

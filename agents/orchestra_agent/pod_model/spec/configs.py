@@ -22,7 +22,7 @@ ConfigKey: TypeAlias = tuple[str, str, str]
 # Takes a kind and a name, and returns that object from the pod's namespace, or None if it does not exist.
 # Raises: NotKnownYet.
 ConfigLookup: TypeAlias = Callable[[str, str], Config | None]
-# An update's `object` is a protobuf oneof. This maps the names of its fields to kinds.
+# An update's `object` is a wrapper with a oneof, also named "object". This maps the oneof's fields to kinds.
 _KINDS: Final = {"config_map": CONFIG_MAP, "secret": SECRET}
 
 
@@ -38,7 +38,7 @@ def no_configs(kind: str, name: str) -> Config | None:
 class ConfigCache:
     """The cached objects. The agent saves them to disk with `dump`, so that pods can start without a master.
 
-    Its size is bounded by the objects that the node's pods refer to, which have at most 1 MiB each.
+    The cache needs no size limit: it has only objects that the node's pods refer to, of at most 1 MiB each.
     """
 
     def __init__(self) -> None:

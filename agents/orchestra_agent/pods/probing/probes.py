@@ -29,7 +29,7 @@ _FIRST_INTERVAL_S = 0.01
 _FIRST_EXEC_INTERVAL_S = 0.2
 _INTERVAL_GROWTH = 1.5
 # The time of a periodic network probe is rounded up to the next "tick", a multiple of 0.25 s on the event
-# loop's clock. The probes of many containers then share one wake-up, which costs more than a probe does.
+# loop's clock. Many probes then share one wake-up of the process. A wake-up costs more than a probe does.
 _TICKS_PER_S = 4
 # A time that is at most this many ticks (50 ms) past a tick is rounded down instead.
 _TICK_SLACK = 0.2
@@ -75,8 +75,8 @@ class Prober:
             field = f"{probe_type.value}Probe"
             if not self._container.HasField(field):  # type: ignore[arg-type]
                 continue
-            is_due = not startup_passed if probe_type is ProbeType.STARTUP else startup_passed
-            if not is_due or (only_readiness and probe_type is not ProbeType.READINESS):
+            should_run = not startup_passed if probe_type is ProbeType.STARTUP else startup_passed
+            if not should_run or (only_readiness and probe_type is not ProbeType.READINESS):
                 self._cancel(probe_type)
             elif probe_type not in self._tasks:
                 probing = self._run(probe_type, getattr(self._container, field), age_ns / NS_PER_SECOND)

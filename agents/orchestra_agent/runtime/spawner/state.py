@@ -4,9 +4,9 @@ The spawner is the node's container runtime: a separate process that is the pare
 upgrade, it replaces its own program with execve(2) (in `server/reexec.py`), and passes this state along.
 
 Everything that must survive an upgrade is an attribute of a `Serializable` class, and is plain data: numbers,
-text, bytes, collections, or other Serializable objects. A file descriptor is stored as its number. A new
-attribute needs a default in `__init__`, because an older version does not send it. A renamed attribute needs
-an entry in STATE_FIELDS, and a renamed class needs STATE_NAME.
+text, bytes, collections, or other Serializable objects. A file descriptor is stored as its number. A "field"
+is an attribute in its stored form. A new attribute needs a default in `__init__`, because an older version
+does not send it. A renamed attribute needs an entry in STATE_FIELDS, and a renamed class needs STATE_NAME.
 """
 
 # The state is JSON. Numbers, text and lists stand for themselves. Everything else is one of these objects:
@@ -106,19 +106,19 @@ def _encode(value: object, seen: dict[int, int]) -> object:
     raise TypeError(f"{type(value).__name__} cannot be handed over to a newer spawner")
 
 
-def _name_of(kind: type[Serializable]) -> str:
-    return kind.STATE_NAME or kind.__name__
+def _name_of(cls: type[Serializable]) -> str:
+    return cls.STATE_NAME or cls.__name__
 
 
-def unpack(text: str, kinds: tuple[type[Serializable], ...]) -> Any:
+def unpack(text: str, classes: tuple[type[Serializable], ...]) -> Any:
     """Reverses `pack`, for a value that may contain these classes. Raises: ValueError, KeyError."""
-    return _decode(json.loads(text), {_name_of(kind): kind for kind in kinds}, [])
+    return _decode(json.loads(text), {_name_of(cls): cls for cls in classes}, [])
 
 
-def _decode(plain: Any, kinds: dict[str, type[Serializable]], seen: list[Any]) -> Any:
+def _decode(plain: Any, classes: dict[str, type[Serializable]], seen: list[Any]) -> Any:
     """Reverses `_encode`. `seen` has the objects that were decoded so far, in order."""
     if isinstance(plain, list):
-        return [_decode(each, kinds, seen) for each in plain]
+        return [_decode(each, classes, seen) for each in plain]
     if not isinstance(plain, dict):
         return plain
     if "same" in plain:
@@ -126,14 +126,14 @@ def _decode(plain: Any, kinds: dict[str, type[Serializable]], seen: list[Any]) -
     if "kept" in plain:
         number = len(seen)
         seen.append(None)
-        state = {name: _decode(each, kinds, seen) for name, each in plain["state"].items()}
-        seen[number] = kinds[plain["kept"]].restored(state)
+        state = {name: _decode(each, classes, seen) for name, each in plain["state"].items()}
+        seen[number] = classes[plain["kept"]].restored(state)
         return seen[number]
     ((kind, content),) = plain.items()
     if kind in ("bytes", "bytearray"):
         data = content.encode("latin-1")
         return bytearray(data) if kind == "bytearray" else data
     if kind == "dict":
-        return {_decode(key, kinds, seen): _decode(each, kinds, seen) for key, each in content}
-    items = [_decode(each, kinds, seen) for each in content]
+        return {_decode(key, classes, seen): _decode(each, classes, seen) for key, each in content}
+    items = [_decode(each, classes, seen) for each in content]
     return set(items) if kind == "set" else tuple(items)

@@ -13,8 +13,8 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 KEPT_SECONDS: Final = 24 * 3600
-# Samples are downsampled when they are FINE_SECONDS old. If a series has more than FINE_MAX samples that are
-# not downsampled yet, the oldest of those are downsampled early.
+# A sample is "fine" until it is downsampled, which happens when it is FINE_SECONDS old. If a series has more
+# than FINE_MAX fine samples, the oldest of them are downsampled early.
 FINE_SECONDS: Final = 3600
 FINE_MAX: Final = 240
 STEP_SECONDS: Final = 300

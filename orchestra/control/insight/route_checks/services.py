@@ -3,8 +3,8 @@
 This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
 `insight/why` each create a `ServiceChecks` for one pass over the informer caches of the leader (the master
 that runs the controllers). It relies on the EndpointSlices, as the proxy and the nodes do, and looks at pods
-only to find the cause of a fault. The `SocketCache` has the ports on which pods listen, as reported by the
-nodes' agents.
+only to find the cause of a fault. The `SocketCache` has the ports on which pods listen. To "probe" a pod here
+means that its node's agent reports those ports, and is unrelated to Kubernetes' probes.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
 progress), IDLE (inactive on purpose) or WELL. `health.of_pod` also uses these states, for a pod. A BUSY
@@ -114,7 +114,7 @@ class ServiceChecks:
 
     def __init__(self, sources: InsightSources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
-        # `hub` is the server to which the node agents connect. Only its informers are used here.
+        # These are the leader's informers. `hub` is its server for the connections of the node agents.
         self._informers = sources.hub.informers
         self._sockets = sockets
         self._policies = ProxyPolicies(sources)
@@ -137,11 +137,11 @@ class ServiceChecks:
         namespace = service.metadata.namespace
         pods = []
         if service.spec.selector and service.spec.type != "ExternalName":
-            # Look up the names of the matching pods in an index.
+            # `selections` is an index of the pods that each label selector matches.
             names = self._sources.selections.names(namespace, selector_from_map(service.spec.selector))
             for name in list(islice(names, _PODS_MAX)):
-                # Yields to the event loop if this iteration has run long. With `for_response`, the task has
-                # the priority of a response to an API call, and does not queue behind the controllers.
+                # Yields to the event loop if its current iteration has run long. With `for_response`, this
+                # task has the priority of an API response, and does not queue behind the controllers.
                 await yield_if_due(for_response=True)
                 if (pod := self._informers.find(kinds.POD, namespace, name)) is not None:
                     pods.append((pod, health.of_pod(pod, self._now_ns)))
@@ -310,21 +310,21 @@ class ServiceChecks:
         """Explains why a Service with a selector has no ready endpoint."""
         permissions = (listing(kinds.POD, service.metadata.namespace),)
         pods = await self.pods_with_health(service)
-        verdicts = [verdict for _, verdict in pods]
-        states = {verdict.state for verdict in verdicts}
+        healths = [pod_health for _, pod_health in pods]
+        states = {each.state for each in healths}
         if pb.WELL in states:
             return Observation(
                 pb.BUSY, "Its pods are about to become its endpoints.", permissions, is_minor=True
             )
         if pb.BAD in states:
-            status = next(each.status for each in verdicts if each.state == pb.BAD)
+            status = next(each.status for each in healths if each.state == pb.BAD)
             return Observation(
                 pb.BAD, f"None of its pods is ready ({status}), so it cannot answer.", permissions
             )
         if may_sleep:
             return Observation(pb.IDLE, "Its pods sleep, and wake at a connection.", permissions)
         if pb.BUSY in states:
-            since_ns = min(health.unready_since_ns(pod) for pod, verdict in pods if verdict.state == pb.BUSY)
+            since_ns = min(health.unready_since_ns(pod) for pod, each in pods if each.state == pb.BUSY)
             is_recent = self._now_ns < since_ns + GRACE_NS
             text = "None of its pods is ready yet, so it cannot answer."
             return Observation(pb.BUSY, text, permissions, is_minor=is_recent)
@@ -396,8 +396,8 @@ def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
     what = f"The {name.kind} {name.name}"
     permissions = (listing(kind_of(workload), name.namespace),)
     # The message of a ReplicaFailure condition or an exceeded progress deadline, or "".
-    if refusal := health.failure_message(workload):
-        return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(refusal)}", permissions)
+    if failure := health.failure_message(workload):
+        return Observation(pb.BAD, f"{what} cannot create its pods. {sentence(failure)}", permissions)
     if progress_of(workload).wanted:
         return Observation(pb.BUSY, f"{what} is about to create its pods.", permissions, is_minor=True)
     if waking_replicas(workload):

@@ -44,7 +44,7 @@ class _Planned(NamedTuple):
 class ExecutionPlan(NamedTuple):
     """A compiled expression, and the slots that its EvalRun needs."""
 
-    # The step of the whole expression.
+    # The step of the whole expression. Call it with an EvalRun to evaluate the expression.
     run: Step
     # The declared variables that the expression uses. Their values go into the first slots, in this order.
     variables: dict[str, CelType]
@@ -97,7 +97,7 @@ class _Planner:
         parts = [self.plan(child) for child in node.args]
         steps = [child.step for child in parts]
         cost = sum(child.cost for child in parts)
-        # For a list or a map, `node.value` is the set of the positions of its optional elements (`[?x]`).
+        # For a list or a map, `node.value` is the set of the indexes in `args` of optional elements (`[?x]`).
         match node.kind:
             case "select":
                 return _Planned(_select_step(steps[0], node.name), cost + 1)
@@ -137,7 +137,7 @@ class _Planner:
         # The child nodes are the collection, the accumulator's first value, the condition for going on, the
         # expression for the accumulator's next value, and the fold's result.
         source, start, condition, update, result = node.args
-        planned_range = self.plan(source)
+        planned_source = self.plan(source)
         planned_start = self.plan(start)
         outer = self._scope
         accumulator = self._declare(node.name)
@@ -156,7 +156,7 @@ class _Planner:
             if is_quantifier:
                 # The cost of reading the accumulator, which `body` leaves out.
                 cost += 1
-            iterations = _loop_iterations(planned_range.step, slots, cost, work)
+            iterations = _loop_iterations(planned_source.step, slots, cost, work)
             if is_quantifier:
                 fold_step = _quantifier_step(iterations, body.step, decisive=update.is_call("_||_"))
             else:
@@ -166,7 +166,7 @@ class _Planner:
                     iterations, accumulator, new_accumulator, body.step, planned_result.step
                 )
         self._scope = outer
-        return _Planned(fold_step, planned_range.cost + planned_start.cost + planned_result.cost)
+        return _Planned(fold_step, planned_source.cost + planned_start.cost + planned_result.cost)
 
 
 def _binding_step(slot: int, value: Step, result: Step) -> Step:
@@ -188,20 +188,20 @@ def _loop_iterations(
 
     def iterations(run: EvalRun) -> Iterable[None]:
         collection = source(run)
-        values = run.slots
+        run_slots = run.slots
         kind = kind_of(collection)
         if kind not in ("list", "map"):
             raise EvalError(f"got '{kind}', expected iterable type")
         is_pairs = kind == "map" and first != last
         # With one variable, `first` and `last` are the same slot, so the item overwrites the index.
-        for values[first], values[last] in enumerate(collection):
+        for run_slots[first], run_slots[last] in enumerate(collection):
             run.cost_left -= cost
             run.work_left -= work
             if run.cost_left < 0 or run.work_left < 0:
                 raise EvalLimitReached
             if is_pairs:
                 # Two variables on a map get the key and the value.
-                values[first], values[last] = values[last], collection.get(values[last])
+                run_slots[first], run_slots[last] = run_slots[last], collection.get(run_slots[last])
             yield None
 
     return iterations
@@ -245,7 +245,7 @@ def _accumulating_step(
     iterations: Callable[[EvalRun], Iterable[None]],
     slot: int,
     new_accumulator: Callable[[], Any],
-    step: Step,
+    update: Step,
     result: Step,
 ) -> Step:
     """Returns the step of a fold that accumulates its result in `slot`, such as `map` or `filter`."""
@@ -254,7 +254,7 @@ def _accumulating_step(
         slots = run.slots
         slots[slot] = new_accumulator()
         for _ in iterations(run):
-            slots[slot] = step(run)
+            slots[slot] = update(run)
         return result(run)
 
     return collector
@@ -309,7 +309,10 @@ def _list_step(steps: list[Step], optional: set[int]) -> Step:
 
 
 def _map_step(steps: list[Step], optional: set[int]) -> Step:
-    """Returns the step of a map literal. `steps` alternate between keys and values."""
+    """Returns the step of a map literal.
+
+    `steps` alternate between keys and values. `optional` has the indexes in `steps` of the optional values.
+    """
 
     def build_map(run: EvalRun) -> dict[Any, Any]:
         run.charge_work(len(steps) + 2)

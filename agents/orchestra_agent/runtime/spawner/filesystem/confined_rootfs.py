@@ -2,9 +2,9 @@
 
 Unlike Kubernetes, Orchestra can run a container without an image, on the node's own files. Such a container
 is confined if its pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. Its root
-is then empty except for the node's programs, libraries and parts of /etc, whose paths the node agent lists.
-Its /sys is a fresh sysfs, without the node's mounts below it (such as debugfs), and with only the container's
-own cgroups. `rootfs.py` calls these functions between fork and exec.
+is then empty except for the node's programs, libraries and parts of /etc, which `add_node_paths` adds. Its
+/sys is a fresh sysfs, without the node's mounts below it (such as debugfs), and with only the container's own
+cgroups. `rootfs.py` calls these functions between fork and exec.
 
 `NodeRootfs` has what the roots of all containers share: the `mount_point` at which each one is assembled, a
 `directory` for temporary files, the `hidden` data directories of Orchestra, and the `masked` paths, such as
@@ -67,8 +67,8 @@ def add_node_paths(node: NodeRootfs, paths: Sequence[str]) -> None:
                 copy.write(source.read())
     # Orchestra's data directories stay hidden, even if they are below one of the paths.
     for path in node.hidden:
-        is_shown = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(root + path)
-        if is_shown and os.path.realpath(root + path) == root + path:
+        is_in_root = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(root + path)
+        if is_in_root and os.path.realpath(root + path) == root + path:
             mask(root + path)
 
 
