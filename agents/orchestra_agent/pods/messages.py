@@ -1,7 +1,7 @@
 """The messages that the rest of the node agent sends to a pod's worker, the task that runs one pod.
 
-The worker drives a state machine for the pod's lifecycle. Its inputs (`events.Event`, such as the exit of a
-container) are messages too, besides the two classes here. They are not Kubernetes Events.
+A message is one of the two classes here, or an `events.Event`. The latter is not a Kubernetes Event, but an
+input for the state machine of the pod's lifecycle, such as the exit of a container.
 """
 
 from orchestra.base.records import dataclass

@@ -93,10 +93,13 @@ async def _set_context(session: Session) -> int:
     context = config.contexts[name]
     # Flags such as --token override the context's credentials.
     credentials = with_credential_flags(credentials_of_context(context), session.options)
-    authorities, certificate, key, token = credentials[:4]
-    _save_context(
-        config, name, Context(context.server, context.namespace, authorities, certificate, key, token)
+    context = context._replace(
+        authorities=credentials.authorities,
+        certificate=credentials.certificate,
+        key=credentials.key,
+        token=credentials.token,
     )
+    _save_context(config, name, context)
     session.print_line(f'Context "{name}" {"modified" if existed else "created"}.')
     return 0
 
@@ -152,10 +155,10 @@ async def _refresh_authorities(session: Session) -> int:
     context = config.contexts.get(name, Context())
     if not context.authorities:
         raise OrchestraError("the context has no authority to refresh: see `orchestra config get-contexts`")
-    # `client.authorities()` downloads the cluster's CA certificates, which change when the CA is rotated.
-    # Connect with the saved credentials only, so that no flag or environment variable can make the context
-    # trust a server that it did not trust before.
+    # `session.client` is created at its first use, below. Give it only the saved credentials, so that no flag
+    # or environment variable can make the context trust a server that it did not trust before.
     session.credentials = credentials_of_context(context)
+    # `authorities()` downloads the cluster's CA certificates, which change when the CA is rotated.
     _save_context(config, name, context._replace(authorities=await session.client.authorities()))
     session.print_line(f'Context "{name}" trusts the cluster\'s current authority.')
     return 0

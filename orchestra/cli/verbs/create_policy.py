@@ -1,7 +1,7 @@
 """Implements `orchestra create poddisruptionbudget` and `create quota`, which build objects from flags.
 
 They take the same flags as kubectl's. `create.py` registers them. `ChangePrinter.create` creates the object
-in the cluster and prints that it did. With a flag like `-o yaml`, `ChangePrinter.finish` prints the object.
+in the cluster and reports that. `ChangePrinter.finish` prints the whole object if a flag like `-o yaml` asks.
 """
 
 import re

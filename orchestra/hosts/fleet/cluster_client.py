@@ -85,8 +85,7 @@ class SshClusterClient:
                 except Unreachable as error:
                     why = f"{master.display_name}: {error}"
                 except CommandFailed:
-                    # If this master runs (has a pid), the error is the cluster's answer, which any host would
-                    # repeat.
+                    # If this master is running, the error came from the API, and any other host would get it.
                     if await master.pid(MASTER):
                         raise
                     why = f"the master of {master.display_name} does not run: `orchestra fleet up` starts it"
@@ -113,7 +112,7 @@ class SshClusterClient:
     async def get_members(self) -> dict[str, ListedMaster]:
         """Returns the masters by name.
 
-        It asks the leader's host if the fleet has it, since only the leader knows which masters are down.
+        Only the leader knows which masters are down, so this prefers to ask on the leader's host.
         """
         members = await self._list_members()
         leaders = [name for name, member in members.items() if member.role == "leader"]

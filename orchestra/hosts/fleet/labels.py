@@ -19,7 +19,7 @@ MANAGED_LABELS_ANNOTATION: Final = "orchestra.dev/fleet-labels"
 
 
 def _labels_of(host: InventoryHost) -> Mapping[str, str]:
-    # `host.agent` has the flags that the inventory gives the host's agent, by name.
+    # `host.agent` maps the name of each agent flag in the inventory to its value.
     labels = host.agent.get("labels")
     return cast("Mapping[str, str]", labels) if isinstance(labels, Mapping) else {}
 

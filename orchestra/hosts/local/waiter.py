@@ -2,8 +2,8 @@
 
 `orchestra up` runs a whole cluster on this machine, as child processes. The exec frees the memory of `up`;
 `hibernation.py` saves the state of `up` and makes that call. This program runs with `python -I -S`, and
-imports nothing of Orchestra. It sleeps until there is work, and then executes COMMAND, which is the full
-program again. Its arguments are:
+imports nothing of Orchestra. It sleeps until there is work, and then executes COMMAND, which resumes `up`.
+This program's arguments are:
 
     TITLE  PID,PID,...  FILE...  --  COMMAND...
 
@@ -24,7 +24,7 @@ _FILE_POLL_SECONDS = 0.5
 
 
 def _has_exited(pid: int) -> bool:
-    # WNOWAIT leaves the exit status for the full program to collect.
+    # WNOWAIT leaves the exit status for the resumed `up` to collect.
     return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
 
@@ -34,7 +34,7 @@ def _wait_for_work(pids: list[int], files: list[str]) -> None:
     while not any(map(_has_exited, pids)) and not any(map(os.path.exists, files)):
         arrived = signal.sigtimedwait(signals, _FILE_POLL_SECONDS) if files else signal.sigwaitinfo(signals)
         if arrived is not None and arrived.si_signo in _STOP_SIGNALS:
-            # Waiting has consumed the signal. Send it again, so that it stays pending until the full program
+            # Waiting has consumed the signal. Send it again, so that it stays pending until the resumed `up`
             # has installed its handlers.
             os.kill(os.getpid(), arrived.si_signo)
             break

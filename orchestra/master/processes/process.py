@@ -76,6 +76,7 @@ class ChildProcess:
 
     async def until_ended(self) -> None:
         """Waits until the child has exited, and raises an OrchestraError that describes how."""
+        # The child's side of the link closes when it exits.
         await self.link.lost.wait()
         code = await self._reap()
         # Most real-time signals have no name.
@@ -118,7 +119,7 @@ async def run_child(name: str, link: ProcessLink, revision_descriptor: int) -> A
         await asyncio.get_running_loop().create_unix_connection(lambda: link, sock=calls)
         parent_ends.callback(link.close)
         descriptors = their_calls.fileno(), their_connections.fileno(), revision_descriptor
-        # The event loop's own subprocess API calls fork(), which would stall a process with a large store.
+        # The event loop's own subprocess API calls fork(), which stalls a process that uses much memory.
         popen = subprocess.Popen(  # noqa: ASYNC220
             (sys.executable, "-P", "-m", f"{__package__}.child", name, __version__, *map(str, descriptors)),
             stdin=subprocess.DEVNULL,

@@ -57,7 +57,7 @@ class ParsedObject:
         self.content = content
 
 
-# `served_named` needs only the group, the version and the names of a kind, which both classes have.
+# A Resource is a kind in one API version that serves it. Both classes have a group, a version and names.
 _KindOrResourceT = TypeVar("_KindOrResourceT", Kind, "Resource")
 
 

@@ -24,10 +24,10 @@ class MemberIdentity:
     cluster_id: str
     member_id: str
     name: str
-    # Where Raft starts if there is no usable snapshot: a log index, its term and the group's members, encoded
-    # together. The index is normally 0, and the member then replays its log into an empty store. In a
-    # directory that was restored from a backup the index is higher, and the data up to it exists only in
-    # snapshots. Such a member refuses to start if it has none.
+    # Where Raft starts if there is no usable snapshot: a serialized log index, term and list of Raft members.
+    # The index is normally 0, and the member then replays its log into an empty store. In a directory that
+    # was restored from a backup the index is higher, and the data up to it exists only in snapshots. Such a
+    # member refuses to start without a snapshot.
     beginning: bytes = b""
 
     def header(self, magic: bytes, first_index: int) -> FileHeader:
@@ -76,8 +76,9 @@ def load_identity(disk: Disk, directory: Path) -> MemberIdentity | None:
         if len(bytes.fromhex(identity.cluster_id)) != 16 or len(bytes.fromhex(identity.member_id)) != 8:
             raise ValueError("identifiers of the wrong length")
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        # The 0 is the offset of the damage in the file.
-        raise Damaged(path, 0, f"not an identity ({error})", "Restore this file from a backup.") from error
+        raise Damaged(
+            path, offset=0, problem=f"not an identity ({error})", remedy="Restore this file from a backup."
+        ) from error
     check_format(path, file_format)
     return identity
 

@@ -1,11 +1,12 @@
 """Finds the endpoints to which the ingress proxy (HAProxy) sends the requests for each Service port.
 
-The proxy connects to pods directly, and chooses them as the node's nftables rules for Services do: ready
-endpoints, by topology hints, and not on unreachable nodes. A backend here is a port of a Service that a rule
-of an Ingress or a Gateway refers to. Its type `ServicePort` is not the API's `core.ServicePort`, but a tuple
-(namespace, Service name, port), whose first two items are a `ServiceKey`. An `Address` is a tuple (host,
-port). The `catalog` has the node's copy of all Services and EndpointSlices. `manager.py` calls this module,
-which does no I/O.
+The proxy connects to pods directly. Like the node's nftables rules for Services, it uses ready endpoints,
+honors topology hints, and avoids unreachable nodes. `manager.py` calls this module, which does no I/O.
+
+A backend is a port of a Service that a rule of an Ingress or a Gateway refers to. Its type `ServicePort` is
+not the API's `core.ServicePort`, but a tuple (namespace, Service name, port), whose first two items are a
+`ServiceKey`. An `Address` is a plain tuple (host, port), and an `Endpoint` has the same two as attributes.
+The `catalog` has the node's copy of all Services and EndpointSlices.
 """
 
 from collections.abc import Collection, Mapping
@@ -31,9 +32,9 @@ class NodeRoutingFacts:
     # The node's name and IP address.
     node: str
     address: str
-    # The address ranges of the node's pod network, or None if its pods share the node's network.
+    # The address ranges of the node's pod network. None if it has none: all its pods then use its IP address.
     layout: NetworkLayout | None = None
-    # The names of the nodes that do not answer this node's test packets.
+    # The names of the nodes that fail this node's reachability probes.
     unreachable_nodes: frozenset[str] = frozenset()
     # The addresses and pod CIDRs of the cluster's nodes. It is filled only if `layout` is None.
     nodes: tuple[wire.NodeNetwork, ...] = ()

@@ -13,7 +13,8 @@ can sleep has a *gate*, which holds the connections that arrive during the sleep
 
 After `sync`, an endpoint that is no longer ready gets no new connections, and keeps its open ones. Some of
 them may still be in the pod's listen backlog, and would be reset if the pod stopped now. So `sync` returns a
-task that waits until the pod has sent a byte on each connection, which proves that it has accepted them.
+task that waits until the pod has *answered* each connection, that is, sent a first byte on it. That proves
+that the pod has accepted the connection.
 """
 
 import asyncio
@@ -60,8 +61,7 @@ class NodePortProxy:
         # ("", uid) for the host ports of a pod. A route's `service` is its key.
         self._changed_services: set[ServiceKey] = set()
         self.catalog.subscribe(self._changed_services.add)
-        # The places that each key last asked for. If two keys ask for one place, the key that asked last gets
-        # it.
+        # The places that each key wants. If two keys want one place, the one recomputed last gets it.
         self._ports_of: dict[ServiceKey, set[ProxyPort]] = {}
         # The routes for pods' host ports, by ("", uid).
         self._host_ports: dict[ServiceKey, list[ProxyRoute]] = {}
@@ -144,8 +144,8 @@ class NodePortProxy:
     async def sync(self) -> "asyncio.Task[None] | None":
         """Applies all changes: first the endpoints, without yielding, and then the listening sockets.
 
-        Returns a task that ends when the removed endpoints have sent a first byte on each of their
-        connections, or after 1 s. Returns None if there is nothing to wait for.
+        Returns a task that ends when the removed endpoints have answered all their connections, or after 1 s.
+        Returns None if there is nothing to wait for.
         """
         answers: list[asyncio.Future[None]] = []
         while self._changed_services:
@@ -157,8 +157,8 @@ class NodePortProxy:
                 self._places_changed = False
                 try:
                     routes = (balancer.route for balancer in self._balancers.values())
-                    # `listens` is False if a hostNetwork pod needs to bind the port itself. The route then
-                    # only serves the connections that were accepted earlier.
+                    # `listens` is False if a hostNetwork pod needs to bind the port itself. The route is then
+                    # kept only for accepted connections that still wait for an endpoint.
                     await self._listeners.listen([route.proxy_port for route in routes if route.listens])
                 except BaseException:
                     self._places_changed = True
@@ -183,7 +183,7 @@ class NodePortProxy:
         return routes_of(service, slices, self._node, zone=self.zone, offline=self.catalog.offline)
 
     def _set_routes(self, key: ServiceKey, routes: list[ProxyRoute]) -> list[asyncio.Future[None]]:
-        """Replaces a Service's routes. Returns futures for the first answers of the removed endpoints."""
+        """Replaces a key's routes. Returns futures that end when the removed endpoints have answered."""
         answers: list[asyncio.Future[None]] = []
         wanted = {route.proxy_port: route for route in routes}
         for place in self._ports_of.get(key, set()) - set(wanted):
@@ -214,7 +214,7 @@ class NodePortProxy:
         return answers
 
     def _set_gates(self, key: ServiceKey) -> None:
-        """Gives the ports of a Service that can scale to zero their gates, which hold connections."""
+        """Updates the gates of a Service's places, or removes them if it can no longer scale to zero."""
         can_sleep = self._get_waker is not None and self.catalog.scales_to_zero(key)
         for balancer in self._balancers_of(key):
             # An offline catalog may list endpoints of a Service that has since been scaled to zero.
@@ -289,7 +289,7 @@ class NodePortProxy:
             await asyncio.sleep(_DRAIN_CHECK_S)
         while self._connections and asyncio.get_running_loop().time() < until:
             for connection in tuple(self._connections):
-                # Idle means that the endpoint was the last to send, and nothing was sent since the last call.
+                # Idle: the endpoint sent last, and neither side has sent anything since the previous check.
                 if connection.is_idle():
                     connection.close()
             await asyncio.sleep(_DRAIN_CHECK_S)

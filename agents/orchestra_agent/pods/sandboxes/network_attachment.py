@@ -1,11 +1,12 @@
 """Attaches one pod to the network: with its own namespace and IP addresses, or by sharing the node's network.
 
-Each pod's worker (`pods/worker.py`) has one `NetworkAttachment`. A pod shares the node's network if it has
-hostNetwork, or if the node has no pod network. Unlike in Kubernetes, the node then allocates one of its own
-port numbers for each containerPort, and that number may differ from the containerPort.
+Each pod's worker (`pods/worker.py`) has one `NetworkAttachment`. A pod shares the node's network, and so its
+IP address, if it has hostNetwork. Unlike in Kubernetes, it also does if the node has no pod network, or if
+`choose_network` decides so. The node then picks a free port of its own for each containerPort without a
+hostPort, and the container has to listen on that port.
 
 A rootless node agent, which runs as an unprivileged user, keeps its pod network in a separate network
-namespace. Cluster IPs work only inside that namespace.
+namespace. On such a node, a pod that shares the node's network cannot reach cluster IPs.
 
 The pod's stage is OPENING until its sandbox exists, and CLOSED once the pod has ended. Pods outlive a restart
 of the agent, and the "previous agent" is the process before that restart.
@@ -157,7 +158,7 @@ class NetworkAttachment:
             if layout is None or not self.can_have_own_namespace:
                 self._state.addresses = ()
                 containers = (*spec.initContainers, *spec.containers)
-                # After a reboot the pod gets its previous ports again, unless it had its own network then.
+                # After a reboot the pod gets the ports in its status again, unless it had its own IP address.
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
                 # Without a pod network, node agents proxy Services at 127.x.y.z. A container cannot bind
                 # 0.0.0.0 on a port that such a proxy uses, so make the proxies close the ports that it needs.
@@ -182,12 +183,12 @@ class NetworkAttachment:
         return None
 
     def reclaim(self) -> None:
-        """Restores the port reservations and network link of a pod that the previous agent has started."""
+        """Restores the port reservations and the network of a pod that the previous agent has started."""
         if self._state.stage is Stage.CLOSED:
             return
         self._reserved_ports = self.ports
         if self.has_own_namespace:
-            # The pod's link exists already. From now on it is repaired if something changes or deletes it.
+            # The pod's network device exists already. From now on it is repaired if it is changed or deleted.
             self._pod_network.adopt(self._uid, self.addresses[0], self._open_namespace)
             published = self._publish_host_ports()
             # These entries only reserve ports of the node, so they have no container, name or containerPort.
@@ -215,8 +216,8 @@ class NetworkAttachment:
         Raises: RuntimeFailure, OSError.
         """
         await self._pod_network.connect(self._uid, self.addresses[0], self._open_namespace)
-        # `was_selected` guards against a NetworkPolicy that the agent lost in a restart. If a policy selected
-        # the pod earlier and none does now, this raises OSError until the control plane has resent them all.
+        # A NetworkPolicy may get lost when the agent restarts. So if one selected the pod earlier and none
+        # does now, this raises OSError until the control plane has sent all NetworkPolicies again.
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
         if self._publish_host_ports():
             # A hostPort's nftables rule also matches 127.0.0.1. If a program on the node listens there on the

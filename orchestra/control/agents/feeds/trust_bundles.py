@@ -1,9 +1,9 @@
 """Builds the synthetic ConfigMaps that carry ClusterTrustBundles to nodes.
 
 Node agents (Orchestra's kubelets) do not read ClusterTrustBundles. Instead, for each clusterTrustBundle
-projection in a pod's volumes, the control plane sends the pod's node a ConfigMap (see `config.py`). It has
-the selected certificates under the key `CERTIFICATES`, or an error message under the key `PROBLEM`. These
-ConfigMaps are not stored as API objects. `orchestra.objects.pods.trust_bundles` defines their names and keys.
+projection in a pod's volumes, `feeds/config.py` sends the pod's node a ConfigMap. It has the selected
+certificates under the key `CERTIFICATES`, or an error message under the key `PROBLEM`. These ConfigMaps are
+not stored as API objects. `orchestra.objects.pods.trust_bundles` defines their names and keys.
 """
 
 from typing import Final

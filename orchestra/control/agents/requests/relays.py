@@ -20,7 +20,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 DIAL_SECONDS: Final = 5.0
 # The limit of open relays for users.
 RELAYS_MAX: Final = 1024
-# The separate limit for the masters' own connections to webhooks and aggregated API servers.
+# The separate limit for relays through which a master reaches webhooks and aggregated API servers in pods.
 MASTERS_RELAYS_MAX: Final = 4096
 # The first byte of an agent's last message: the protobuf tag of its field `end`. That field has the same
 # number in both message types that agents send, StreamOutput and LogChunk. The 2 is the wire type of a
@@ -86,7 +86,7 @@ class StreamRelay:
                 async for message in self._inputs:
                     yield message
             except CallError:
-                # The API client's gRPC call has ended. The caller, not the relay, tells the agent to stop.
+                # The API client's gRPC call has ended. Telling the agent to stop is left to the caller.
                 pass
         await asyncio.Event().wait()
 
@@ -123,8 +123,8 @@ class StreamRelays:
     ) -> StreamRelay:
         """Returns a new relay that waits for the node's agent. Close it with close().
 
-        `for_master` marks a master's own connection to a pod, as opposed to a user's. Raises:
-        TooManyRequests.
+        `for_master` marks a master's own connection to a pod, as opposed to a user's.
+        Raises: TooManyRequests.
         """
         if for_master and len(self._master_relays) >= MASTERS_RELAYS_MAX:
             raise TooManyRequests(

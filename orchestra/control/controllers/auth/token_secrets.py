@@ -93,7 +93,7 @@ class TokenSecretsReconciler:
         key_id_and_uid = unverified_secret_binding(token)
         if token and key_id_and_uid is None:
             return DONE
-        # With a stale cache, an existing ServiceAccount could look deleted.
+        # Let the cache of ServiceAccounts catch up with the Secret, or an existing one could look deleted.
         await self._accounts.wait_revision(int(metadata.resourceVersion))
         account = self._accounts.get(key[0], annotations.get(ACCOUNT_NAME, ""))
         is_issued_for_secret = key_id_and_uid is not None and key_id_and_uid[1] == metadata.uid
@@ -115,7 +115,7 @@ class TokenSecretsReconciler:
         annotations[ACCOUNT_UID] = account.metadata.uid
         data[service_account_files.CA_FILE] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
-        # The id of the key that signs new tokens. A token that another key has signed is replaced.
+        # A token that was not signed with the current key, or is bound to another Secret, is replaced.
         key_id = await self._authority.token_key()
         annotations.pop(_FORMER_ANNOTATION, None)
         binding = unverified_secret_binding(data.get(service_account_files.TOKEN, b""))

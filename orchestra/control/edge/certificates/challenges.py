@@ -66,7 +66,8 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
     try:
         async with asyncio.timeout(_APPLY_SECONDS):
             await edge.wait_applied()
-            # A front's status is known once every ready node has reported on it.
+            # `is_known` is true once every ready node has reported whether it serves the front, or is
+            # overdue.
             while not all(edge.proxies.front_status(front).is_known for front in fronts):
                 changed.clear()
                 await changed.wait()
@@ -81,8 +82,8 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
     if any(not conflict.winner for conflict in edge.table.conflicts_of(source)):
         return "the host has too many rules"
     statuses = [edge.proxies.front_status(front) for front in fronts]
-    if refusal := edge.proxies.refusal_reason(source):
-        return refusal
+    if why_proxy_refused_rules := edge.proxies.refusal_reason(source):
+        return why_proxy_refused_rules
     is_served_by_some_node = any(each.nodes for each in statuses)
     return "" if is_served_by_some_node else statuses[0].why_unserved
 

@@ -6,9 +6,9 @@ nodes and their pods, and a NodeView is one node with its resources and what its
 kube-scheduler has one Filter extension point. Here there are three, by what a filter depends on: the Node
 object (NodeFilter), the node's pods (CapacityFilter), or the pods of its topology domain (InterPodFilter).
 
-A "shape" (PodShape) has the fields of a pod that affect scheduling. Each node has a number, and a NodeSet is
-a bitmask of those numbers. NodesByValue maps values, such as scores, to disjoint NodeSets. A node has "room"
-for a pod if it passes the capacity filters.
+A "shape" (PodShape) has the fields of a pod that affect scheduling. A NodeSet is a set of nodes, stored as a
+bitmask with one bit per node. NodesByValue maps values, such as scores, to disjoint NodeSets. A node has
+"room" for a pod if it passes the capacity filters.
 """
 
 from collections.abc import Callable, Iterable
@@ -83,8 +83,8 @@ class Candidates(NamedTuple):
     view: ClusterView
     shape: PodShape
     nodes: NodeSet
-    # Returns a node with room from the given set, or None. The integer only affects which of several such
-    # nodes is returned: it is the position in the bitmask at which the search starts and wraps around.
+    # `find_node(nodes, start)` returns one of `nodes` that has room, or None. `start` only breaks ties: the
+    # search goes down from bit `start - 1` of the bitmask, and wraps around.
     find_node: Callable[[NodeSet, int], NodeView | None]
 
     def value_range(self, by_value: NodesByValue) -> tuple[int, int]:

@@ -61,7 +61,8 @@ class SshProcess(asyncio.SubprocessProtocol):
     """A running ssh command with its input and output.
 
     An ssh command that uses a shared connection passes its pipes to the ControlMaster process, which may keep
-    them open after the command has exited. Unlike asyncio's Process, this class can be closed even then.
+    them open after the command has exited. asyncio's Process has no method that closes them, but this class
+    has `close`.
     """
 
     _transport: asyncio.SubprocessTransport
@@ -75,7 +76,7 @@ class SshProcess(asyncio.SubprocessProtocol):
         self._is_finished = False
         # Whether the write buffer of its standard input is full.
         self._is_stdin_full = False
-        # Is set whenever output arrives or the state changes.
+        # Wakes `wait_until` whenever output arrives or the state changes.
         self._changed = asyncio.Event()
 
     @classmethod

@@ -71,7 +71,7 @@ def _field_setter(field: str) -> Function:
     """Returns the implementation of a method that sets this field of the AccessCheck."""
 
     def set_field(run: EvalRun, builder: CheckBuilder, text: str) -> ResourceCheck:
-        # PARSING_WORK is a small constant. Nothing is parsed here: it pays for copying the AccessCheck.
+        # This pays for copying the AccessCheck. Despite its name, PARSING_WORK is just a small fixed charge.
         run.charge_work(PARSING_WORK)
         change: dict[str, Any] = {field: _require_not_blank(field, text) if field == "resource" else text}
         return ResourceCheck(builder.decide, replace(builder.access_check, **change))

@@ -29,18 +29,18 @@ from orchestra.store.replication.storage.io_thread import IoThread
 log = get_logger("cluster.snapshots")
 
 # A snapshot is due when the log has grown by twice the size of the last snapshot, or by this much if that is
-# less. The cap saves memory at startup, when both are loaded. If the last snapshot is itself larger than the
-# cap, the log has to grow by that snapshot's size.
+# less. The cap saves memory at startup, when the snapshot and the log are both loaded. If the last snapshot
+# is itself larger than the cap, the log has to grow by that snapshot's size.
 _LARGE_LOG_BYTES = 256 * 1024 * 1024
 # The number of entries triggers a snapshot only when there is at least one new entry for this many bytes of
 # the last snapshot. That limits the cost of snapshots per entry, however small the entries are.
 _SNAPSHOT_BYTES_PER_ENTRY = 1024
-# How long `replace_files` waits to retry a snapshot. On a full disk, each try uses up the remaining space.
+# How long `replace_files` waits to retry a snapshot. It is long because a try may fill the disk again.
 _REPLACE_RETRY_SECONDS = 60.0
 
 # The log in memory is divided into "steps": batches of consecutive entries that are dropped together. Each
-# step holds about 1/_STEPS of the entries that are normally kept.
-_STEPS = 8
+# step holds about 1/_KEPT_STEPS of the entries that are normally kept.
+_KEPT_STEPS = 8
 # The memory that an entry is assumed to need besides its data.
 _ENTRY_OVERHEAD_BYTES = 200
 # One trim frees at most this many steps, so that it takes only a few milliseconds.
@@ -221,12 +221,13 @@ class SnapshotReceiver:
 
         `hard_state` is the Raft state that must be durable, such as the current term and the vote.
         """
-        # `keys` returns the keys with their values. The new machine reuses the unchanged values, so that
-        # memory use does not double.
-        old_keys = old.keys()
+        # The new machine reuses the old one's unchanged values, so that memory use does not double.
+        old_keys_and_values = old.keys()
         writer, self._writer = self._writer, None
         assert writer is not None
-        return await self._io.run(lambda: self._directory.install(writer, mark, hard_state, old_keys))
+        return await self._io.run(
+            lambda: self._directory.install(writer, mark, hard_state, old_keys_and_values)
+        )
 
     async def discard(self) -> None:
         """Removes the chunks received so far."""
@@ -252,8 +253,8 @@ class LogTrimmer:
         self._kept_entries = settings.snapshot_catch_up_entries
         self._kept_bytes = settings.snapshot_catch_up_bytes
         self._kept_bytes_max = settings.snapshot_catch_up_bytes_max
-        self._step_entries = max(self._kept_entries // _STEPS, 1)
-        self._step_bytes = self._kept_bytes // _STEPS
+        self._step_entries = max(self._kept_entries // _KEPT_STEPS, 1)
+        self._step_bytes = self._kept_bytes // _KEPT_STEPS
         self._applied_index = applied_index
         # The size of all entries that were applied since the member started.
         self._total_bytes = 0
@@ -265,9 +266,8 @@ class LogTrimmer:
 
     def record_applied(self, entries: Sequence[Entry]) -> None:
         """Adds newly applied entries to the current step."""
-        self._total_bytes += sum([len(entry.data) for entry in entries]) + _ENTRY_OVERHEAD_BYTES * len(
-            entries
-        )
+        data_bytes = sum([len(entry.data) for entry in entries])
+        self._total_bytes += data_bytes + _ENTRY_OVERHEAD_BYTES * len(entries)
         self._applied_index = entries[-1].index
         start_index, start_bytes = self._step_start
         if (
@@ -304,8 +304,10 @@ class LogTrimmer:
             remaining_bytes = self._total_bytes - end_bytes
             remaining_entries = self._applied_index - end_index
             if lowest_match is not None and remaining_bytes < self._kept_bytes_max:
-                is_too_little = remaining_entries < self._kept_entries and remaining_bytes < self._kept_bytes
-                if is_too_little or end_index > lowest_match:
+                would_keep_too_little = (
+                    remaining_entries < self._kept_entries and remaining_bytes < self._kept_bytes
+                )
+                if would_keep_too_little or end_index > lowest_match:
                     break
             elif lowest_match is not None:
                 healthy_match, snapshot_bytes = catch_up_state()

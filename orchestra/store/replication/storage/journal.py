@@ -55,7 +55,7 @@ class SegmentHead(NamedTuple):
     """The first record of a segment: the state at that point, so that earlier segments can be removed."""
 
     hard_state: HardState
-    # As `Journal._mark`.
+    # The last snapshot that was received from the leader, or else the mark at which the journal was created.
     mark: SnapshotMark
     # The index of the last entry before this segment.
     last_index: int
@@ -206,8 +206,8 @@ class Journal:
     def append(self, hard_state: HardState | None, entries: Sequence[Entry], sync: bool = True) -> None:
         """Makes a hard state and entries durable, with one write and one sync.
 
-        The entries replace the log from the index of the first one on. If `sync` is False and only the commit
-        index has changed, nothing is written until the next call.
+        The entries replace the log from the index of the first one on. A `hard_state` of None means that it
+        has not changed. If `sync` is False and only the commit index has changed, its write is deferred.
 
         Raises: DiskFull, and then nothing was written; DiskFailed, and then the journal is unusable;
         ValueError if the arguments would violate the journal's invariants.
@@ -313,8 +313,9 @@ class Journal:
 class _Replay:
     """Rebuilds the log from the journal's records, and checks the journal's invariants.
 
-    `position` is always the position of the record's segment among all segments. Each `_apply_*` method
-    returns a description of the damage that it has found, or "" if the record is valid.
+    `position` is always the position of the record's segment among all segments. `record.index` numbers the
+    records of all types, and is not a Raft index. Each `_apply_*` method returns a description of the damage
+    that it has found, or "" if the record is valid.
     """
 
     def __init__(self, wal: Wal, head: SegmentHead, ends: list[int]) -> None:

@@ -6,9 +6,10 @@ runs such a generator to its end, and returns its result.
 
 All endpoints of a slice have the same IP family and ports, which together are called the slice's *group*.
 
-Unlike in Kubernetes, a node may assign a free host port to a pod that uses the node's IP address. It reports
-that port in `ports`, a field that Orchestra adds to a container's status. The replicas of such a workload
-listen on different ports, so most of their slices hold a single pod.
+Unlike in Kubernetes, pods without hostNetwork may also run on their node's IP address, for example if the
+node has no pod network. The node then assigns a free host port to each containerPort. It reports that port in
+`ports`, a field that Orchestra adds to a container's status. The replicas of such a workload listen on
+different ports, so most of their slices hold a single pod.
 
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
@@ -32,10 +33,10 @@ MANAGED_BY = "endpointslice-controller.k8s.io"
 ENDPOINTS_PER_SLICE_MAX = 100
 # The annotations that ask for topology aware routing. The first one, which is deprecated, takes precedence.
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
-# The number of pods that are read between two yields. Each port of the Service costs time, so this number is
-# divided by 1 + (number of ports // _FEW_PORTS).
-_STEP_PODS = 32
-_FEW_PORTS = 20
+# The number of pods that are read between two yields. It is lowered for a Service with many ports: resolving
+# _PORTS_AS_COSTLY_AS_POD ports for a pod is assumed to take as long as reading one more pod.
+_PODS_PER_STEP = 32
+_PORTS_AS_COSTLY_AS_POD = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +53,8 @@ class EndpointsObserved:
     # The uids of pods that must get no new connection, even if they are ready, because they will soon stop.
     # An example is the pods of an idle workload that is about to be scaled to zero.
     withdrawn: Set[str] = frozenset()
-    # The names of unreachable nodes, if many were lost at once. Updating the statuses of all their pods takes
-    # long, so these pods count as not ready before their statuses show it.
+    # The names of unreachable nodes, if many became unreachable at once. Updating the statuses of all their
+    # pods takes long, so these pods count as not ready before their statuses show it.
     cut_off_nodes: Container[str] = ()
     # For an incremental plan, the uids of the pods that have changed. The slices are up to date for all other
     # pods, and `pods` has only the changed ones. None for a full plan.
@@ -171,6 +172,7 @@ def plan_in_steps(observed: EndpointsObserved) -> Steps[SlicesPlan]:
     create: list[discovery.EndpointSlice] = []
     update: list[discovery.EndpointSlice] = []
     for endpoint_slice, group, endpoints in contents:
+        # Skip a slice that holds no changed pod and has gained no endpoint.
         if (
             endpoint_slice is not None
             and endpoint_slice.metadata.name in unchanged
@@ -187,7 +189,7 @@ def plan_in_steps(observed: EndpointsObserved) -> Steps[SlicesPlan]:
                 emptied.remove(base)
         written = _build_slice(service, base, group, endpoints)
         if observed.may_scale_to_zero:
-            # With the annotation WAKES, the nodes make a new connection wait while the workload scales up.
+            # With this annotation, nodes hold new connections while the workload scales up from zero.
             written.metadata.annotations[WAKES] = "true"
         elif WAKES in written.metadata.annotations:
             del written.metadata.annotations[WAKES]
@@ -219,7 +221,7 @@ def _desired_endpoints(observed: EndpointsObserved) -> Steps[dict[_Group, dict[s
     """Returns the desired endpoints of each group, by pod uid, in the order of the pods' names."""
     service = observed.service
     families = observed.service.spec.ipFamilies[:]
-    pods_per_step = max(1, _STEP_PODS // (1 + len(service.spec.ports) // _FEW_PORTS))
+    pods_per_step = max(1, _PODS_PER_STEP // (1 + len(service.spec.ports) // _PORTS_AS_COSTLY_AS_POD))
     # By pod name: the group, the pod's uid and the endpoint, for each of the pod's addresses.
     by_pod: dict[str, list[tuple[_Group, str, discovery.Endpoint]]] = {}
     for number, pods in enumerate(batches(observed.pods, pods_per_step)):
@@ -242,7 +244,7 @@ def _desired_endpoints(observed: EndpointsObserved) -> Steps[dict[_Group, dict[s
             ]
     groups: dict[_Group, dict[str, discovery.Endpoint]] = {}
     # Grouping costs much less for each pod than building its endpoints, so these batches are larger.
-    for number, names in enumerate(batches(sorted(by_pod), 32 * _STEP_PODS)):
+    for number, names in enumerate(batches(sorted(by_pod), 32 * _PODS_PER_STEP)):
         if number:
             yield
         for name in names:
