@@ -71,7 +71,7 @@ def _tuple_source(variable: str, fields: list[Field[object]]) -> str:
 
 
 def _init_globals(fields: tuple[Field[object], ...]) -> dict[str, object]:
-    """The names that `_init_source` refers to. The underscores keep them apart from the fields' names."""
+    """Returns the globals of the generated `__init__`. The prefix `__` avoids clashes with field names."""
     names = {"__set": object.__setattr__, "__unset": _FROM_FACTORY}
     for each in fields:
         if each.default_factory is not MISSING:
@@ -163,7 +163,7 @@ def _lazy_dataclass(
     if cls is None:
         return partial(_lazy_dataclass, **options, kw_only=kw_only, slots=slots)
     if hasattr(cls, "__dataclass_fields__"):
-        # It inherits from a dataclass. That is rare, and the standard decorator has rules for it.
+        # It inherits from a dataclass. That is rare, so leave the whole class to the standard decorator.
         return dataclasses.dataclass(**options, kw_only=kw_only, slots=slots)(cls)
     # Without a docstring, the standard decorator derives one with the slow `inspect.signature`.
     cls.__doc__ = cls.__doc__ or cls.__name__

@@ -76,11 +76,10 @@ def are_certificates(pem: bytes) -> bool:
 
 def bundle_problem(pem: str) -> str:
     """Returns why the PEM text is not a bundle of CA certificates, or "" if it is valid."""
-    # These are the texts of the PEM blocks of the type CERTIFICATE.
-    blocks = certificates_in(pem)
-    if not blocks or len(blocks) != pem.count("-----BEGIN"):
+    pem_blocks = certificates_in(pem)
+    if not pem_blocks or len(pem_blocks) != pem.count("-----BEGIN"):
         return "must be one or more PEM blocks CERTIFICATE, and no others"
-    for number, block in enumerate(blocks, 1):
+    for number, block in enumerate(pem_blocks, 1):
         try:
             extensions = x509.load_pem_x509_certificate(block.encode()).extensions
         except _PARSE_ERRORS:

@@ -14,7 +14,7 @@ from orchestra.base.records import dataclass
 # The nano-units in one unit, and in one thousandth of a unit.
 NANO: Final = 1_000_000_000
 MILLI_IN_NANOS: Final = 1_000_000
-# The limits for the text of a quantity: its characters, and the exponent after `e`.
+# The limits for the text of a quantity: its length in characters, and the exponent after `e`.
 LENGTH_MAX: Final = 64
 EXPONENT_MAX: Final = 27
 
@@ -162,11 +162,11 @@ def _format(nanos: int, form: str) -> str:
     # apimachinery/pkg/api/resource/quantity.go, CanonicalizeBytes.
     if form == BINARY and abs(nanos) >= 1024 * NANO and nanos % NANO == 0:
         units = nanos // NANO
-        step = 0
-        while units % 1024 == 0 and step < len(_BINARY_SUFFIXES) - 1:
+        suffix_index = 0
+        while units % 1024 == 0 and suffix_index < len(_BINARY_SUFFIXES) - 1:
             units = units // 1024
-            step = step + 1
-        return f"{units}{_BINARY_SUFFIXES[step]}"
+            suffix_index += 1
+        return f"{units}{_BINARY_SUFFIXES[suffix_index]}"
     if nanos == 0:
         return "0"
     amount = nanos

@@ -62,15 +62,15 @@ def _grace_seconds(session: Session) -> int | None:
 
 async def _delete(session: Session) -> int:
     options = session.options
-    changes = ChangePrinter(session)
+    printer = ChangePrinter(session)
     cascade = _PROPAGATION_BY_CASCADE.get(options.cascade)
     if cascade is None:
         raise UsageError(
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
     grace_period = _grace_seconds(session)
-    # Fetch the objects to delete. `custom` includes custom resources. `with_unreadable` includes a named
-    # object whose stored data is corrupt, so that it can still be deleted.
+    # Fetch the objects to delete, including custom resources. `with_unreadable` includes a named object whose
+    # stored data is corrupt, so that it can still be deleted.
     found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
         # Drops the NotFound errors from `found.failures`, the errors of fetching.
@@ -78,7 +78,7 @@ async def _delete(session: Session) -> int:
     if not found.objects and not found.failures:
         session.print_line("No resources found")
         return 0
-    if options.force and not changes.is_client_dry_run:
+    if options.force and not printer.is_client_dry_run:
         session.warn(
             "Warning: Immediate deletion does not wait for confirmation that the running resource has been "
             "terminated. The resource may continue to run on the cluster indefinitely."
@@ -92,22 +92,22 @@ async def _delete(session: Session) -> int:
             # fail. A custom object is a ParsedObject, whose `resource` is PLURAL.GROUP, like its CRD's name.
             custom_object_deletions = [
                 task
-                for each, task in pairs
+                for each, task in deletions_with_objects
                 if isinstance(each, ParsedObject) and each.custom_kind.resource == obj.metadata.name
             ]
             await asyncio.gather(*custom_object_deletions, return_exceptions=True)
         async with request_slots:
-            return await _delete_object(session, changes, obj, cascade, grace_period)
+            return await _delete_object(session, printer, obj, cascade, grace_period)
 
     deletions = [asyncio.ensure_future(delete_in_order(obj)) for obj in found.objects]
-    pairs = list(zip(found.objects, deletions, strict=True))
+    deletions_with_objects = list(zip(found.objects, deletions, strict=True))
 
     async def print_deletions() -> None:
         """Prints each successful deletion, in the order in which the objects were named."""
-        for obj, deletion in pairs:
+        for obj, deletion in deletions_with_objects:
             await asyncio.wait((deletion,))
             if deletion.exception() is None:
-                _print_deleted(session, changes, obj)
+                _print_deleted(session, printer, obj)
 
     print_error, *results = await asyncio.gather(print_deletions(), *deletions, return_exceptions=True)
     if isinstance(print_error, BaseException):
@@ -121,7 +121,7 @@ async def _delete(session: Session) -> int:
             failures.append(result)
         elif isinstance(result, BaseException):
             raise result
-        elif not result and not changes.is_server_dry_run:
+        elif not result and not printer.is_server_dry_run:
             terminating.append(obj)
     if options.wait and terminating:
         await _wait_until_gone(session, terminating)
@@ -132,10 +132,10 @@ async def _delete(session: Session) -> int:
 
 
 async def _delete_object(
-    session: Session, changes: ChangePrinter, obj: ApiObject, cascade: Propagation, grace_period: int | None
+    session: Session, printer: ChangePrinter, obj: ApiObject, cascade: Propagation, grace_period: int | None
 ) -> bool:
     """Sends the deletion of one object. Returns whether there is nothing left to wait for."""
-    if changes.is_client_dry_run:
+    if printer.is_client_dry_run:
         return True
     kind = kind_of(obj)
     _, is_gone = await session.client.delete(
@@ -146,18 +146,18 @@ async def _delete_object(
         propagation=cascade,
         grace_seconds=grace_period,
         uid=obj.metadata.uid or None,
-        dry_run=changes.is_server_dry_run,
+        dry_run=printer.is_server_dry_run,
     )
     return is_gone
 
 
-def _print_deleted(session: Session, changes: ChangePrinter, obj: ApiObject) -> None:
+def _print_deleted(session: Session, printer: ChangePrinter, obj: ApiObject) -> None:
     if session.options.output == "name":
         session.print_line(object_name(obj))
     else:
         force = "force " if session.options.force else ""
         # Prints the text, and marks it if this is a dry run.
-        changes.line(f'{qualified_kind(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
+        printer.line(f'{qualified_kind(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
 
 
 async def _wait_until_gone(session: Session, objects: list[ApiObject]) -> None:

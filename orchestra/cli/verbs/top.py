@@ -57,7 +57,7 @@ def node_rows(nodes: Sequence[metrics.NodeUsage], by: str = "") -> list[list[str
 def pod_rows(
     pods: Sequence[metrics.PodUsage], *, by: str = "", containers: bool = False, total: bool = False
 ) -> list[list[str]]:
-    """Returns a table row for each pod, or with `containers` for each container. `total` adds their sum.
+    """Returns a table row for each pod, or with `containers` for each container. `total` appends a sum row.
 
     The cells are the namespace, the pod, the container if requested, the CPU usage and the memory usage.
     """
@@ -92,8 +92,7 @@ async def _top_nodes(session: Session, name: str) -> int:
 
 async def _top_pods(session: Session, name: str) -> int:
     options = session.options
-    # `session.settings.namespace` is the current namespace. So is `session.namespace`, except that it is ""
-    # with --all-namespaces.
+    # `session.namespace` is "" with --all-namespaces.
     answer = await session.client.pod_usage(
         session.namespace, name, labels=options.selector, fields=options.field_selector
     )

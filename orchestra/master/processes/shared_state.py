@@ -1,7 +1,8 @@
 """The data that a master's parent process sends to its children, if the master runs as several processes.
 
-The parent runs the store. One child runs the "control plane", which here means the scheduler and the
-controllers, and the other children serve the API.
+A master is one of the cluster's API servers, with its own replica of the key-value store. The parent runs
+that store. One child runs the "control plane", which here means the scheduler and the controllers, and the
+other children serve the API.
 
 A child gets a `StartupInfo` once, and then the current `MasterState` with every heartbeat and after important
 changes. Both are pickled and sent over the "link", a private socket pair between parent and child.
@@ -16,7 +17,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import trust_v1_pb2 as trust
 from orchestra.store.kv.election import Leader
 
-# The names of the parent process and of the control plane's child. The API's children are api-1, api-2, ...
+# The names of the parent, and of the child for the control plane. Those for the API are api-1, api-2, ...
 STORE: Final = "store"
 CONTROLLERS: Final = "controllers"
 # The interval of the parent's heartbeat call to each child, which exchanges data such as the `MasterState`.
@@ -42,8 +43,9 @@ class MasterState(NamedTuple):
     ranges: ClusterRanges
     # The status of the parent's background tasks.
     actors: tuple[ActorStatus, ...]
-    # Where the API's children forward the calls that need the control plane, or "" while that is not ready.
+    # Where the children that serve the API forward calls to the control plane, or "" while it is not ready.
     control_address: str
+    # The parent's level of the `logging` module, which the children adopt.
     log_level: int
 
 

@@ -2,7 +2,8 @@
 
 Its JSON does not follow the rules of other messages: it has floating-point numbers, values of any type, names
 that are not identifiers (`$ref`), and fields that hold either a schema or something else. So the general
-encoder and decoder treat a schema as one value, and call this module for it.
+encoder and decoder treat a schema as one value, and call this module for it. A value of any type, such as a
+`default`, is stored as text in the field `raw` of a message named JSON.
 
 `large_json` is a replacement for the module `json`, with the same results.
 """
@@ -97,7 +98,7 @@ def _by_json_name(descriptor: Any) -> dict[str, Any]:
 
 
 class SchemaReader:
-    """Decodes JSON values into schemas, and reports each problem. With `strict`, also unknown keywords."""
+    """Decodes JSON into schemas, and reports each problem. Unknown keywords are ignored unless `strict`."""
 
     def __init__(self, report: ReportProblem, strict: bool) -> None:
         self._report = report
@@ -119,6 +120,7 @@ class SchemaReader:
                 message, fields["schema" if is_schema else _ALTERNATIVE_FIELDS[name]], value, path, depth
             )
             if is_schema and "allows" in fields:
+                # As in Kubernetes, a JSONSchemaPropsOrBool with a schema also has its boolean set.
                 message.allows = True
         elif isinstance(value, dict):
             fields = _by_json_name(message.DESCRIPTOR)

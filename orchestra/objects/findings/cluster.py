@@ -56,7 +56,7 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         yield Finding("the cluster has no node, so no pod runs", remedy, is_fatal=True)
     ready = list(filter(_is_ready, nodes))
     not_ready = [node.metadata.name for node in nodes if not _is_ready(node)]
-    # Nodes with a one-way connection: their probes reach a ready node, but its probes do not reach them.
+    # Nodes that can send but not receive: a ready node gets their probes, but they do not get its probes.
     send_only = [name for name in send_only_nodes(ready) if name in not_ready]
     if send_only:
         problem = f"{_nodes_are(send_only)} not ready: packets have come from there, but none arrives there"

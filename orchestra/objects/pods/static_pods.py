@@ -18,7 +18,7 @@ FROM_FILE: Final = "file"
 # The annotation that marks a mirror pod. Its value is the static pod's hash.
 MIRROR: Final = "kubernetes.io/config.mirror"
 # The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
-PROXY_UID: Final = "proxy"
+PROXY_UID_PREFIX: Final = "proxy"
 # The name prefixes of the proxy's pods. The PROXY pod runs the proxy. A rootless node also has a RELAY pod,
 # which listens on the host's ports and forwards the connections to the proxy. On such a node, one process
 # cannot both listen on those ports and reach the pods, which are in another network namespace.
@@ -35,7 +35,7 @@ def is_static(pod: core.Pod) -> bool:
 
 def is_ingress_proxy(pod: core.Pod) -> bool:
     """Whether this is one of the static pods of a node's ingress proxy, and not its mirror."""
-    return pod.metadata.uid.startswith(PROXY_UID)
+    return pod.metadata.uid.startswith(PROXY_UID_PREFIX)
 
 
 def proxy_name(prefix: str, node: str) -> str:

@@ -35,7 +35,8 @@ def resolve_field_path(node: SchemaNode, text: str, *, brackets: bool = True) ->
         child = node.child(name)
         if child is None:
             raise ValueError("does not refer to a valid field")
-        steps.append(name if node.properties else MapKey(name))
+        is_map = not node.properties
+        steps.append(MapKey(name) if is_map else name)
         node = child
         offset = match.end()
     return tuple(steps), node

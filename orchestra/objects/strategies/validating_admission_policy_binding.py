@@ -4,7 +4,7 @@ A ValidatingAdmissionPolicyBinding activates a policy for a set of requests, and
 base class in `strategy.py` documents each attribute and hook of a strategy.
 
 Admission webhooks select requests by the same rules as `matchResources`, so this file reuses the functions of
-the module `webhooks` for that field. `errors.check` reports a value that fails a syntax check from `names`.
+the module `webhooks` for that field. The module `names` has syntax checks, such as for a DNS subdomain.
 """
 
 from orchestra.objects import names
@@ -72,7 +72,6 @@ def _validate_param_ref(errors: FieldErrors, reference: admission.ParamRef, path
             errors.forbidden(f"{path}.{field}", "name and selector are mutually exclusive")
     if not reference.name and not has_selector:
         errors.required(path, "one of name or selector must be specified")
-    # With `optional=False`, an empty value is an error too.
     errors.one_of(
         f"{path}.parameterNotFoundAction",
         reference.parameterNotFoundAction,

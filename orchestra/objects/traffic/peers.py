@@ -1,8 +1,8 @@
 """The endpoints of connections as NetworkPolicies see them: pods, nodes, and addresses outside the cluster.
 
-In Orchestra, the ingress proxy (which serves Ingresses) and the cluster's DNS server run on every node, and
-have no pod IPs. So that policies can select them anyway, they count as pods in kube-system with the labels
-PROXY_LABELS and DNS_LABELS.
+In Orchestra, the ingress proxy (which serves Ingresses) and the cluster's DNS server run on every node. Each
+uses a reserved address of the node's pod CIDR, and not the IP of a Pod object. So that policies can select
+them anyway, they count as pods in kube-system with the labels PROXY_LABELS and DNS_LABELS.
 
 `compiling.py` uses this module to turn policies into rules for the nodes, and `verdicts.py` to tell whether
 they allow a given connection.
@@ -51,7 +51,7 @@ class TrafficEndpoint:
     """The source or the destination of a connection."""
 
     role: Role
-    # The name of the pod, or else of the node.
+    # The pod's name for Role.POD. The node's name for Role.PROXY, Role.DNS and Role.NODE.
     name: str = ""
     node: str = ""
     # At most one address of each IP family, in canonical form.
@@ -65,7 +65,7 @@ class TrafficEndpoint:
     rank: tuple[int, bool, int] = (0, False, 0)
 
 
-# The proxy and the DNS server of no particular node.
+# Templates for a proxy and a DNS server, without a node's name and addresses.
 PROXY_ENDPOINT: Final = TrafficEndpoint(Role.PROXY, namespace=SYSTEM, labels=PROXY_LABELS)
 DNS_ENDPOINT: Final = TrafficEndpoint(
     Role.DNS, namespace=SYSTEM, labels=DNS_LABELS, ports=dict.fromkeys(DNS_PORT_NAMES.items(), DNS_PORT)
@@ -138,9 +138,9 @@ def proxy_and_dns_endpoints(node: core.Node) -> Iterator[TrafficEndpoint]:
     # of one or two addresses is too small for that.
     if ranges := [each for each in ranges if each.num_addresses > 2]:
         yield replace(
-            PROXY_ENDPOINT, name=name, node=name, addresses=tuple(str(proxy_address(own)) for own in ranges)
+            PROXY_ENDPOINT, name=name, node=name, addresses=tuple(str(proxy_address(cidr)) for cidr in ranges)
         )
-        yield replace(DNS_ENDPOINT, name=name, node=name, addresses=tuple(str(own[1]) for own in ranges))
+        yield replace(DNS_ENDPOINT, name=name, node=name, addresses=tuple(str(cidr[1]) for cidr in ranges))
 
 
 def address_owner(claimants: Iterable[TrafficEndpoint]) -> TrafficEndpoint | None:

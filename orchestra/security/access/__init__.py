@@ -1,11 +1,11 @@
 """Access control of a master (a control plane server): authentication, authorization, keys and credentials.
 
-Every call to a master passes through one `Gate`, which authenticates, throttles, authorizes and audits it.
-Start with `filters/guard.py`. In this list, a module imports only those in the lines below it:
+Start with `filters/guard.py`, which authenticates, throttles, authorizes and audits every call to a master.
+In this list, a module imports only those in the lines below it:
 
     admission/                   admission plugins that depend on the caller, such as NodeRestriction
     backup_keys.py               saves and restores the keys that decrypt the Secrets in a cluster backup
-    filters/                     the Gate, flow control and the audit log
+    filters/                     the checks of each call, flow control and the audit log
     authn/                       authentication, and the stored credentials
     authz/, encryption/          authorization by roles; encryption of Secrets in the store
     keyring/                     the cluster's certificate authorities and secret keys

@@ -76,14 +76,14 @@ class LeaseProvided(CommandRefused):
 
 
 class SpaceExceeded(CommandRefused):
-    """The NOSPACE alarm is raised: puts and new leases are refused, deletes and compaction are not."""
+    """The NOSPACE alarm is active: puts and new leases are refused, deletes and compaction are not."""
 
     def __init__(self) -> None:
         super().__init__("database space exceeded: delete or compact, then end the NOSPACE alarm")
 
 
 class Corrupt(CommandRefused):
-    """The CORRUPT alarm is raised: the members' data differs, and all writes are refused."""
+    """The CORRUPT alarm is active: the members' data differs, and all writes are refused."""
 
     def __init__(self) -> None:
         super().__init__("corrupt cluster: replace the members that differ, then end the CORRUPT alarm")

@@ -1,4 +1,4 @@
-"""Builds Raft's output, the Ready, and updates the state when that work is done. `RaftCore` calls it.
+"""Builds Raft's output, the Ready, and updates `RaftState` once that work is done. `RaftCore` calls it.
 
 A Ready lists what the "driver", which does Raft's I/O, has to persist, send and apply. An "interim" Ready has
 only work that needs no disk. The driver processes those while it waits for a slow write of the current Ready.
@@ -64,10 +64,11 @@ def make_ready(state: RaftState) -> Ready | None:
     entries = log.begin_persist()
     state.unwritten_bytes = 0
     if entries and state.is_leader and state.is_alone:
-        # In a cluster of one member, an entry is committed once it is on this disk. Marking it already now is
-        # safe, because the driver applies this Ready's committed entries only after it has synced them.
+        # In a cluster of one member, an entry is committed once it is on this disk. Committing it before the
+        # write is safe, because the driver applies this Ready's committed entries only after syncing them.
         commit_through(state, log.last_index)
-    # A new commit index alone causes no write. It is stored together with a new term, vote or entries.
+    # A new commit index alone causes no write. It is stored together with a new term or vote, and in a
+    # cluster of several members also together with new entries.
     durable_commit = min(log.commit, log.durable)
     hard_state = None
     if is_vote_unsaved or (
@@ -133,7 +134,7 @@ def make_interim_ready(state: RaftState) -> Ready | None:
         _do_leader_work(state)
     flush_reads(state)
     # A candidate may request votes only once its new term is on disk. Until then, `announce_term` tells the
-    # other voters that term, so that they do not time out and compete in it.
+    # other voters that term, so that they do not time out and become candidates in the same term.
     announce_term(state)
     send_now: list[Message] = []
     held: list[Message] = []

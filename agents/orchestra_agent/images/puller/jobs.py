@@ -17,23 +17,23 @@ A *pull* takes these steps:
    - `masters` and `tls_files`: the masters' addresses, and the TLS settings for connecting to them;
    - `registries`: the path of the file that configures registry mirrors;
    - `secrets`: the content of each pull secret, by the digest of that content;
-   - `known`: the id of the local image of that name;
+   - `known`: the id of the image that the node already has under that name, if any;
    - `only_masters`: do not ask any registry but the masters';
    - `only_folders`: the same, and also treat any image but a pushed folder as missing. A node without Linux
      namespaces sets it, because it can run no other images.
-2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of its files
-   and folders in the store. If the registry shows that `known` is still current, `parts` is empty and the
-   pull ends. If only the masters may be asked and they lack the image, the reply has no `id`. If asking them
-   fails under `only_folders`, the reply has the error's text in the key `unanswered`, and no `id` either.
+2. The puller resolves the name, and replies with the image's `id` and its `parts`: the names of all files and
+   folders that the pull may create in the store. If the name still resolves to `known`, `parts` is empty and
+   the pull ends. If only the masters may be asked and they lack the image, the reply has no `id`. If asking
+   them fails under `only_folders`, the reply has the error's text in `unanswered`, and no `id` either.
 3. If the agent lacks the image, it protects the parts from garbage collection, and sends `peers`: the URLs of
    other nodes that have the layers. The puller downloads the layers, and sends `progress` meanwhile.
 
 A *flatten* job merges an image's layers into one directory tree. The request has the layers' paths in
 `flatten`, and a folder name in `key`. The result is written to STORE/flat/KEY.
 
-Each request also has the node's disk eviction `thresholds`: the bytes and the inodes that must stay free. A
-job's last reply is empty on success. On failure it has `error`, and `is_full` if the disk is full. The agent
-ends every job with `cancel`, even a finished one.
+Each request also has the node's disk eviction `thresholds`: the bytes and the inodes that must stay free. On
+success, a job's last reply has only the key `job`. On failure it has `error`, and `is_full` if the disk is
+full. The agent ends every job with `cancel`, even a finished one.
 """
 
 import asyncio
@@ -143,7 +143,7 @@ class JobRunner:
         """Pulls an image from the masters, or else from the first mirror or registry that supplies it.
 
         A `PullSource` is one registry or mirror, with one login or none. A `PullPlan` has the id, the config
-        and the layers of the image that the name has resolved to.
+        and the layers of the image that the name has resolved to. Its `key` names the image's record folder.
         """
         reference = parse_reference(request["pull"])
         errors: list[str] = []
@@ -221,10 +221,10 @@ class JobRunner:
             await asyncio.shield(asyncio.gather(*tasks, return_exceptions=True))
         await self._build(self._layout.records / plan.key, partial(self._write_record, plan))
 
-    def _write_record(self, plan: PullPlan, top: Path) -> None:
-        """Writes the image's metadata file into its unfinished record folder, the parent of `top`.
+    def _write_record(self, plan: PullPlan, top_layer: Path) -> None:
+        """Writes the image's metadata file into its unfinished record folder, the parent of `top_layer`.
 
-        If needed, it also creates `top`, an extra layer above all others that corrects directories' metadata.
+        If needed, it also creates `top_layer`, an extra layer that corrects the metadata of directories.
         For example, a layer whose archive has tmp/x but no entry for tmp is unpacked with a default mode for
         tmp. Overlayfs would show that mode, instead of the mode 1777 that /tmp has in a lower layer.
         """
@@ -232,12 +232,14 @@ class JobRunner:
         layers = [layer.files for layer in stack]
         record = self._layout.records / plan.key
         if len(layers) > MOUNTED_LAYERS_MAX:
-            lowest = len(layers) - MOUNTED_LAYERS_MAX + 1
+            flattened_count = len(layers) - MOUNTED_LAYERS_MAX + 1
             stacks.flatten(
-                list(map(str, layers[:lowest])), top.with_name(_LOWEST_LAYERS_FOLDER), self._disk_budget.check
+                list(map(str, layers[:flattened_count])),
+                top_layer.with_name(_LOWEST_LAYERS_FOLDER),
+                self._disk_budget.check,
             )
-            layers[:lowest] = [record / _LOWEST_LAYERS_FOLDER]
-        if stacks.make_directory_fixup_layer(stack, top):
+            layers[:flattened_count] = [record / _LOWEST_LAYERS_FOLDER]
+        if stacks.make_directory_fixup_layer(stack, top_layer):
             layers.append(record / FILES_FOLDER)
         metadata = {
             "id": plan.id,
@@ -246,12 +248,12 @@ class JobRunner:
             "layers": [str(each.relative_to(self._layout.root)) for each in layers],
             "size_bytes": sum(layer.size_bytes for layer in stack),
         }
-        top.with_name(METADATA_FILE).write_text(json.dumps(metadata))
+        top_layer.with_name(METADATA_FILE).write_text(json.dumps(metadata))
 
     async def _build(self, target: Path, fill: Callable[[Path], None]) -> None:
         """Builds the folder `target` in the staging area and renames it into place, unless it exists.
 
-        `fill` runs in a thread and writes the content. Its argument is the path STAGED_FOLDER/FILES_FOLDER.
+        `fill` runs in a thread and writes the content. It gets the path of FILES_FOLDER in the staged folder.
         """
         async with self._build_locks[target]:
             if target.exists():
@@ -267,8 +269,7 @@ class JobRunner:
 def _report_resolved(job: int, plan: PullPlan, source: PullSource) -> None:
     """Reports to the agent which image the name has resolved to: step 2 of a pull.
 
-    `key` is the name of the image's record folder. `secret` is the digest of the pull secret that was used.
-    `base` is "node" for a pushed folder.
+    `secret` is the digest of the pull secret that was used. `base` is "node" for a pushed folder.
     """
     _reply(
         job,
@@ -319,8 +320,8 @@ async def _resolve(registry: RegistryClient, source: PullSource) -> PullPlan:
     platform = platform_of(os.uname().machine)
     try:
         async with asyncio.timeout(_RESOLVE_TIMEOUT_S):
-            # An image may have several variants. The last two arguments select the one for this node.
-            # `own_target` returns the node's platform, Python version and C library.
+            # An image may have variants for several kinds of node. `platform` and `own_target()`, which adds
+            # this node's Python version and C library, select one.
             digest, manifest = await registry.resolve(
                 source.repository, source.reference.version, platform, own_target()
             )

@@ -1,8 +1,8 @@
 """Builds the manifests of the static pods in which a node runs HAProxy for Ingresses and Gateway routes.
 
-There are two such pods. The proxy serves the routes. The relay exists only if the node agent is not root. The
-proxy then runs in a separate network namespace, so the relay listens on the machine's ports and forwards the
-connections to it (see `relay.py`). `pod.py` calls this module, which does no I/O.
+There are two such pods. The proxy serves the routes. The relay exists only if the node agent is not root. In
+that case the proxy runs in a separate network namespace, so the relay listens on the machine's ports and
+forwards the connections to it (see `relay.py`). `pod.py` calls this module, which does no I/O.
 """
 
 import hashlib
@@ -11,7 +11,7 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 from orchestra.base.system.haproxy import HAProxyProgram
-from orchestra.objects.pods.static_pods import FROM_FILE, HASH, PROXY_UID, RELAY, SOURCE, proxy_name
+from orchestra.objects.pods.static_pods import FROM_FILE, HASH, PROXY_UID_PREFIX, RELAY, SOURCE, proxy_name
 from orchestra.pb import core
 
 CONTAINER: Final = "haproxy"
@@ -49,7 +49,7 @@ class ProxyEnvironment:
 
 
 def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyEnvironment) -> core.Pod:
-    """Returns the manifest of the proxy or the relay, by `name`. Its uid is a digest of its content.
+    """Returns the manifest of the proxy's pod or of the relay's. Its uid has a digest of its content.
 
     `name` is "orchestra-proxy" or "orchestra-relay" (RELAY), and the pod is named NAME-NODE. `folder` is the
     folder from which its HAProxy reads the configuration.
@@ -92,8 +92,7 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
             spec.volumes.add(name=volume).volumeSource.hostPath.path = path
             container.volumeMounts.add(name=volume, mountPath=target, readOnly=target != RELAY_SOCKETS_PATH)
     digest = hashlib.md5(pod.SerializeToString(deterministic=True), usedforsecurity=False).hexdigest()
-    # PROXY_UID is the prefix that marks `metadata.uid` as that of a proxy or relay pod.
-    meta.uid = meta.annotations[HASH] = PROXY_UID + digest[:_DIGEST_CHARS]
+    meta.uid = meta.annotations[HASH] = PROXY_UID_PREFIX + digest[:_DIGEST_CHARS]
     return pod
 
 

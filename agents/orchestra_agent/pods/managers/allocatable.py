@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.resources import amount_of, is_extended
-from orchestra.objects.pods.static_pods import PROXY_UID
+from orchestra.objects.pods.static_pods import PROXY_UID_PREFIX
 from orchestra_agent.node import facts
 from orchestra_agent.pod_model.lifecycle.resize import NodeResources
 from orchestra_agent.pods.registry import PodRegistry
@@ -39,17 +39,17 @@ class Allocatable:
 
     def resources_for(self, uid: str) -> NodeResources:
         """Returns the allocatable resources, and how much of them all pods except the pod `uid` request."""
-        if uid.startswith(PROXY_UID):
-            # Orchestra runs its ingress proxy in static pods, whose UIDs begin with PROXY_UID. The scheduler
-            # does not place them, so they do not count against other pods. They are always admitted, because
-            # an empty NodeResources limits nothing.
+        if uid.startswith(PROXY_UID_PREFIX):
+            # This is a static pod of Orchestra's ingress proxy. The scheduler does not place these pods, so
+            # they do not count against other pods. They are always admitted, because an empty NodeResources
+            # limits nothing.
             return NodeResources()
         used = {"pods": 0}
         for worker in self._registry.active_workers():
             # A pod stops counting as soon as its deletion begins, so that its replacement can start. A
             # complete pod is one whose containers have all ended permanently, or can never start.
             is_counted = not worker.state.deleted and not worker.state.is_complete
-            if is_counted and worker.uid != uid and not worker.uid.startswith(PROXY_UID):
+            if is_counted and worker.uid != uid and not worker.uid.startswith(PROXY_UID_PREFIX):
                 used["pods"] += 1
                 # The requests that the node has granted to the pod. An in-place resize changes them.
                 for name, amount in worker.resizer.requests.items():

@@ -4,10 +4,9 @@ The spawner is the process that starts a node's containers for the agent (the no
 kubelet). A configuration has the keys of the agent's request, and additions that the spawner computes. A
 "command" is a further process in a running container, as for `exec`.
 
-Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`, because its size slows each
-fork. The module `defaults` creates configurations, `forker` fills in the additions, and `child` acts on them.
-As with the agent's messages in `protocol`, every key is always present, and is read by subscript so that mypy
-checks its spelling.
+Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`, because more memory makes
+each fork slower. The module `defaults` creates configurations, `forker` fills in the additions, and `child`
+acts on them. Every key is always present, and is read by subscript so that mypy checks its spelling.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,7 +15,8 @@ from typing import TypedDict
 from orchestra_agent.runtime.spawner.protocol import ReceivedStart
 
 # What a container sees at /sys/fs/cgroup: a list of mounts, and whether it gets a cgroup namespace. Each
-# mount is (its name below /sys/fs/cgroup or "" for that directory itself, a cgroup's directory, writable).
+# mount is (its name below /sys/fs/cgroup or "" for that directory itself, the cgroup directory on the node
+# that is bind-mounted there, whether it is writable).
 CgroupView = tuple[Sequence[tuple[str, str, bool]], bool]
 
 
@@ -28,8 +28,8 @@ class SpawnerDecisions(TypedDict):
     # What to mount at /sys/fs/cgroup, if the container has an image. (Orchestra also runs containers without
     # one, on the node's own files.)
     cgroup_view: CgroupView
-    # The files that the child writes to in order to join its cgroups. The spawner also forks children in
-    # advance, before a request arrives. In those this is a generator, which blocks until the cgroups exist.
+    # The files that the child writes to in order to join its cgroups. In a child that was forked in advance,
+    # before its request arrived, this is a generator that blocks until the cgroups exist.
     cgroup_files: Iterable[str]
     # For a command, the cgroup to join: in cgroup v2 that of the container's main process, which may have
     # moved into a nested cgroup. "" stands for the cgroup that was created for the container.

@@ -26,8 +26,8 @@ _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None:
     """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError.
 
-    Despite its name, `pod_streams` can also open a stream for a node's logs. The result is a redirect, or
-    None once the content has been written to `call.request`.
+    `pod_streams` opens streams to node agents, here for the node's logs. The result is a redirect, or None
+    once the content has been written to `call.request`.
     """
     request = call.request
     # `call.target` is the parsed URL. This is the part of its path after "/proxy", still percent-encoded.
@@ -38,16 +38,16 @@ async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None
     stream_request = streams.StreamRequest(node_log=streams.NodeLogRequest(node=call.target.name, path=path))
     async with aclosing(pod_streams.open(stream_request, _no_input())) as messages:
         # The agent's first message says whether the path is a file or a directory. The rest have the content.
-        entry = streams.StreamOutput.FromString(await anext(messages, b"")).entry
-        if entry == streams.FORBIDDEN:
+        file_type = streams.StreamOutput.FromString(await anext(messages, b"")).entry
+        if file_type == streams.FORBIDDEN:
             raise Forbidden("only readable files and directories within the node's log folder are served")
-        if entry not in (streams.FILE, streams.DIRECTORY):
+        if file_type not in (streams.FILE, streams.DIRECTORY):
             raise NotFound("the node's log folder has no such file")
-        if entry == streams.DIRECTORY and not path_suffix.endswith("/"):
+        if file_type == streams.DIRECTORY and not path_suffix.endswith("/"):
             # The links in a listing are relative. `escape_target` percent-encodes what HTTP does not allow.
             return HttpResponse(301, (("location", f"{escape_target(call.target.path)}/"),))
         first = streams.StreamOutput.FromString(await anext(messages, b"")).data
-        await request.begin(200, (("content-type", _media_type(entry, first)), _NO_SNIFFING))
+        await request.begin(200, (("content-type", _media_type(file_type, first)), _NO_SNIFFING))
         await request.write(first)
         try:
             async for message in messages:
@@ -57,9 +57,9 @@ async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None
     return None
 
 
-def _media_type(entry: int, start: bytes) -> str:
+def _media_type(file_type: int, start: bytes) -> str:
     """Guesses the media type from the first bytes. The agent sends the listing of a directory as HTML."""
-    if entry == streams.DIRECTORY:
+    if file_type == streams.DIRECTORY:
         return "text/html; charset=utf-8"
     return "application/octet-stream" if b"\0" in start[:512] else "text/plain; charset=utf-8"
 

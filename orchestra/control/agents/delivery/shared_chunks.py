@@ -40,9 +40,9 @@ class TablePosition(NamedTuple):
     revision: int
     # The XOR of all objects' `SharedEntry.digest`. Two masters compute the same value for the same objects.
     digest: int
-    # A counter, as of this seal, that rises whenever a pod stops being a ready endpoint of a Service. Agents
-    # acknowledge the positions that they have applied, so the master learns from it when no node routes
-    # connections to a deleted pod any more, and the pod may be stopped (see `feeds/drains.py`).
+    # A counter, as of this seal, that rises whenever a pod stops being a ready endpoint of a Service. Once
+    # all agents have acknowledged a position with the raised counter, no node routes new connections to that
+    # pod. If the pod is being deleted, it may then be stopped (see `feeds/drains.py`).
     drain_version: int
 
 
@@ -50,7 +50,7 @@ class TablePosition(NamedTuple):
 class SharedEntry:
     """One state of a shared object, or its removal."""
 
-    # The update, as defined at the top of this module.
+    # An encoded `Orders` whose only `Order` has this state or removal.
     update: bytes
     # The change has happened at this revision of the store, or before it. A reconnecting agent gets only the
     # entries that are newer than the last revision it has seen. Some entries, such as the cluster's network
@@ -81,7 +81,7 @@ class Chunk:
         self._is_packed = False
 
     async def packed(self) -> list[bytes]:
-        """Returns the Packs as entries of `Orders.orders`. Concurrent callers share the work of encoding."""
+        """Returns an encoded `Orders` for each Pack. Concurrent callers share the work of encoding."""
         for _ in self._steps:
             # This lets other tasks run once the event loop's current iteration has used up its time.
             await yield_if_due()
@@ -105,8 +105,8 @@ class Chunk:
                 old, new = changes[index]
                 index += 1
                 bytes_since_yield += len(new.update)
-                # In protobuf, the concatenation of encoded messages decodes as the merged message.
                 part, encoded_slice = _encode_change(old, new)
+                # Each part is an encoded Pack. Protobuf decodes their concatenation as one merged Pack.
                 parts.append(compressor.compress(part))
                 size += len(encoded_slice or part)
                 checksum = zlib.crc32(encoded_slice, checksum)
@@ -117,7 +117,10 @@ class Chunk:
 
 
 def _encode_change(old: SharedEntry | None, new: SharedEntry) -> tuple[bytes, bytes]:
-    """Returns an encoded Pack with one change, and the encoded EndpointSlice that results from it, or b""."""
+    """Returns an encoded Pack with one change, and the encoded EndpointSlice that results from it.
+
+    The second value is b"" for a removal, and for other kinds of object.
+    """
     # An update is also a valid Pack, because Pack.orders has the same field number as Orders.orders.
     if new.is_removal:
         return new.update, b""

@@ -25,6 +25,7 @@ BURST_START_CHANGES: Final = 500
 # A burst ends when the count falls below this value. It is less than half of BURST_START_CHANGES, so that a
 # burst continues even if no pod changes for a second.
 BURST_END_CHANGES: Final = 150
+# The cooldown is the decaying count multiplied by this, up to COOLDOWN_NS_MAX.
 COOLDOWN_NS_PER_CHANGE: Final = NS_PER_MS // 2
 COOLDOWN_NS_MAX: Final = 500 * NS_PER_MS
 # Changes are added to the count in batches of this size, so that most changes need not read the clock.
@@ -36,8 +37,8 @@ _OVERLOAD_DURATION_NS: Final = 3 * NS_PER_SECOND
 class PodBursts:
     """Counts the recent changes of all pods.
 
-    `is_busy` returns whether the controllers cannot keep up. Together they may run only for a limited time in
-    each event loop iteration, and they are busy if they reached that limit in the last iteration.
+    `is_busy` returns whether the controllers cannot keep up. They share a time budget in each event loop
+    iteration, and are busy if they used it up in the last iteration.
     """
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool] = lambda: False) -> None:
@@ -82,7 +83,10 @@ class PodBursts:
         return is_rate_high or now_ns < self._overloaded_until_ns
 
     def cooldown_ns(self) -> int:
-        """Returns the minimum time between two reconciles of one work queue key. It is 0 outside a burst."""
+        """Returns the minimum time between two reconciles of one work queue key.
+
+        It is 0 while the count is below BURST_START_CHANGES, even during a burst, unless there is overload.
+        """
         now_ns = self._clock.monotonic_ns()
         count = self._count_at(now_ns)
         if now_ns < self._overloaded_until_ns:

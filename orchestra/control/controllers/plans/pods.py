@@ -42,7 +42,7 @@ class PodActions:
 
 
 def pod_from_template(owner: WorkloadObject) -> core.Pod:
-    """Builds a pod from a workload's template, controlled by the workload. It has only a `generateName`."""
+    """Builds a pod from a workload's template, controlled by the workload. It has no name yet."""
     template = owner.spec.template
     pod = core.Pod()
     pod.spec.CopyFrom(template.spec)
@@ -108,7 +108,7 @@ def ready_since_ns(pod: core.Pod) -> int | None:
 def available_at_ns(pod: core.Pod, min_ready_seconds: int) -> int | None:
     """Returns the wall time at which the pod has been ready for `min_ready_seconds`; None if unready.
 
-    Without `min_ready_seconds`, a ready pod is available at once, and the result is 0.
+    If `min_ready_seconds` is 0, a ready pod is available at once, and the result is 0.
     """
     if not is_ready(pod):
         return None

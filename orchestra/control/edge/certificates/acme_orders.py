@@ -5,7 +5,7 @@ It runs on the leader, the control plane server ("master") that runs the control
 has the hosts, the URL of the ACME directory (`issuer`), and the certificate that the Secret has now
 (`current`). A `SecretKey` is the Secret's namespace and name.
 
-Every step is first recorded in a `RecordStore`, so a new leader can resume the order and keeps to the
+Every step is first recorded in a `RecordStore`, so a new leader can resume the order and stay within the
 authority's rate limits. The functions `plan.record_*` and `plan.end_waits` only compute changes, which
 `records.write` stores; None deletes a record. A record's field `since` is when it was written, and `keep` is
 when it expires. All times in records, like `records.now()`, are Unix times in seconds.
@@ -131,7 +131,7 @@ class AcmeOrders:
         await self.records.write(plan.end_waits([AUTHORITY_WAIT_KEY], self.records, self.records.now()))
 
     async def end_waits(self, wanted: WantedCertificate) -> None:
-        """Ends the back-offs of a Secret and of its hosts, because a user has asked for a retry."""
+        """Ends all back-offs that delay this Secret's order, because a user has asked for a retry."""
         keys = [AUTHORITY_WAIT_KEY, plan.order_wait_key(wanted), *map(plan.host_wait_key, wanted.hosts)]
         await self.records.write(plan.end_waits(keys, self.records, self.records.now()))
 
@@ -207,14 +207,14 @@ class AcmeOrders:
         `text` the order's URL at the authority, and `key` the new certificate's private key, encrypted.
         """
         records = self.records
-        secret_key = (wanted.namespace, wanted.secret)
+        secret_id = (wanted.namespace, wanted.secret)
         order_key = wanted.order_key
         if records.get(order_key, EMPTY_RECORD).names != hosts:
             # `wrap` encrypts the new private key with the account's public key.
             encrypted_key = base64.b64encode(wrap(new_key(), public_key_of(account))).decode()
             await records.write(plan.record_order_start(wanted, hosts, encrypted_key, records, records.now()))
         else:
-            # Resume the recorded order, and postpone the record's expiry. All writes of records fail once
+            # Resume the recorded order, and keep its record for another week. All writes of records fail once
             # this master is no longer the leader, so a former leader stops here.
             await records.write({order_key: replace(records[order_key], keep=records.now() + WEEK)})
         try:
@@ -225,11 +225,11 @@ class AcmeOrders:
                 url = await call("order", hosts=hosts, replaces=replaced.id if replaced else "")
                 await records.write({order_key: replace(records[order_key], text=url)})
             async with serving_challenges(
-                self._edge, secret_key, await call("challenges", url=records[order_key].text, hosts=hosts)
+                self._edge, secret_id, await call("challenges", url=records[order_key].text, hosts=hosts)
             ):
                 await call("validate")
-            # The store's "guards" are the precondition that this master is still the leader. Check it, since
-            # "finish" finalizes the order, which makes the authority issue the certificate.
+            # "finish" finalizes the order, which makes the authority issue the certificate. Before that,
+            # `check_guards` raises if this master is no longer the leader.
             await self._objects.check_guards()
             chain = (await call("finish", key=private_key.decode(), hosts=hosts)).encode()
         except AcmeError as error:
@@ -245,7 +245,7 @@ class AcmeOrders:
             return
         await self._update_renewal_time(call, certificate, clock_skew)
         try:
-            if await self._secrets.store(secret_key, wanted.issuer, chain, private_key):
+            if await self._secrets.store(secret_id, wanted.issuer, chain, private_key):
                 await records.write(plan.record_issued(wanted, certificate, records, records.now()))
         except ApiError as error:
             # The order's record stays, so the next attempt fetches the same certificate.
@@ -258,30 +258,30 @@ class AcmeOrders:
     ) -> None:
         """Records a failed attempt: a back-off for each host that has failed, or else one for the order."""
         records = self.records
-        failed = {}
+        failed_hosts = {}
         # `error.hosts` has the error message of each host that has caused the failure.
         blamed = [host for host in hosts if host in error.hosts]
         for host, addresses in zip(blamed, await asyncio.gather(*map(self._resolve, blamed)), strict=True):
-            seen = f"it has {', '.join(addresses[:2])}" if addresses else "it has no address"
-            why = f"{host} has failed at {self._authority}: {error.hosts[host]} (for the master {seen})"
-            failed[host] = why, addresses
+            dns_result = f"it has {', '.join(addresses[:2])}" if addresses else "it has no address"
+            why = f"{host} has failed at {self._authority}: {error.hosts[host]} (for the master {dns_result})"
+            failed_hosts[host] = why, addresses
             log.warning("no certificate", why=why)
         # `is_over` means that the order has ended without a certificate, and cannot be resumed.
         if error.is_over:
-            await records.write(plan.record_order_failure(wanted, failed, records, records.now()))
+            await records.write(plan.record_order_failure(wanted, failed_hosts, records, records.now()))
         elif records.now() > records[wanted.order_key].since + DAY:
             # Give up the order after a day. The records that count orders against the authority's rate limits
             # stay as they are, because the authority may have issued a certificate.
             await records.write({wanted.order_key: None})
-        if not failed:
+        if not failed_hosts:
             why = (
                 str(error)
                 if isinstance(error, ChallengeNotServed)
                 else f"the order at {self._authority} has failed: {error}"
             )
-            is_for_all = error.status == 503 and error.retry_after
+            delays_all_orders = error.status == 503 and error.retry_after
             await self._back_off(
-                AUTHORITY_WAIT_KEY if is_for_all else plan.order_wait_key(wanted), why, error
+                AUTHORITY_WAIT_KEY if delays_all_orders else plan.order_wait_key(wanted), why, error
             )
 
     async def _update_renewal_time(

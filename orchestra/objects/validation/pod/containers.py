@@ -3,9 +3,10 @@
 The rules for commands, ports, mounts and resize policies are here, and the others in sibling modules. Unlike
 in Kubernetes, a container may have no image: it then runs a program from its node's file system.
 
-`FieldErrors` collects the errors, like Kubernetes' field.ErrorList. Its checks return whether the value is
-valid. `one_of` checks that a value is among the allowed ones, or is "" unless `optional=False`. `check` tests
-a value's syntax with a function from `names`, and `check_required` also rejects an empty value.
+`FieldErrors` collects the errors, like Kubernetes' field.ErrorList. `one_of` checks that a value is among the
+allowed ones, or is "" unless `optional=False`. `check` tests a value's syntax with a function from `names`.
+Both return whether the value is valid. `check_required` also rejects an empty value. `unique` rejects a value
+that is in a set, and adds it. `one_of_if_set` and `require_fields` take a message's path and field names.
 
 An error added through `errors.lenient` is about a rule that Orchestra 0.4.0 did not enforce. Such an error
 fails only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a
@@ -72,8 +73,8 @@ def validate_container(
     else:
         validate_probes(errors, container, path)
         if container.HasField("lifecycle"):
-            grace = spec.terminationGracePeriodSeconds
-            validate_lifecycle(errors, container.lifecycle, f"{path}.lifecycle", grace)
+            grace_seconds = spec.terminationGracePeriodSeconds
+            validate_lifecycle(errors, container.lifecycle, f"{path}.lifecycle", grace_seconds)
 
 
 def _validate_resize_policy(errors: FieldErrors, container: core.Container, path: str) -> None:

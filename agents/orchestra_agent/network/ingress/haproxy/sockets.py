@@ -79,7 +79,7 @@ class RuntimeApiClient:
 
     async def requests(self) -> dict[str, tuple[int, int]]:
         """Returns the newest worker's open and total requests, by backend. Raises: ProxyError, OSError."""
-        # The arguments select all proxies, only their backends, and all servers.
+        # The arguments mean: any proxy id (-1), only the rows of backends (2), any server id (-1).
         listed = await self._ask(ADMIN_SOCKET, "show stat -1 2 -1", _REPLY_SECONDS)
         # The columns are the name, BACKEND, two for the queue, `scur` (open), its maximum and limit, and
         # `stot` (total).
@@ -105,8 +105,8 @@ class RuntimeApiClient:
         `change.switching` updates routes.map, and `change.clearing` disables the servers of old routes. Then
         the crt-list lines in `change.old_lines` and the certificates in `change.old_pems` are deleted.
 
-        Until the end, the worker's stamp is the word "changing". If the change is interrupted, the stamp thus
-        matches no configuration, which makes the node agent reload HAProxy.
+        While the commands run, the worker's stamp is the word "changing". If they are interrupted, the stamp
+        thus matches no configuration, which makes the node agent reload HAProxy.
 
         Raises: ProxyError, OSError.
         """
@@ -118,16 +118,16 @@ class RuntimeApiClient:
                 streams, [RuntimeCommand(f"set map routes.map {STAMP_KEY} changing"), *change.preparing]
             )
             await _run(streams, change.switching)
-            last = list(change.clearing)
-            for frontend, lines in change.old_lines.items():
-                # These lines are to be deleted from the crt-list, and only HAProxy knows their numbers.
+            cleanup = list(change.clearing)
+            for frontend, lines_to_delete in change.old_lines.items():
+                # A crt-list line is deleted by its number, which only HAProxy knows.
                 (listed,) = await _exchange(streams, [f"show ssl crt-list -n {frontend}.list"])
                 for file, number, names in re.findall(r"^(\S+):(\d+) (.*)$", listed, re.MULTILINE):
-                    if f"{file} {names}" in lines:
+                    if f"{file} {names}" in lines_to_delete:
                         text = f"del ssl crt-list {frontend}.list {file}:{number}"
-                        last.append(RuntimeCommand(text, success="deleted"))
-            last += (RuntimeCommand(f"del ssl cert {file}", success="deleted") for file in change.old_pems)
-            await _run(streams, last)
+                        cleanup.append(RuntimeCommand(text, success="deleted"))
+            cleanup += (RuntimeCommand(f"del ssl cert {file}", success="deleted") for file in change.old_pems)
+            await _run(streams, cleanup)
             await _run(streams, [RuntimeCommand(f"set map routes.map {STAMP_KEY} {stamp}")])
 
     async def reload(self) -> None:
@@ -153,9 +153,9 @@ class RuntimeApiClient:
             raise ProxyError(f"HAProxy has not reloaded within {_RELOAD_SECONDS} s") from None
 
     async def _stop_surplus_workers(self, old: list[str]) -> None:
-        """Stops the old workers with the fewest requests and WebSockets, until few enough are left."""
-        streams = {pid: (await self._ask_master(f"@!{pid} show sess")).count("\n") for pid in old}
-        for pid in sorted(old, key=streams.__getitem__)[:-OLD_WORKERS_MAX]:
+        """Stops the old workers with the fewest requests and WebSockets, until OLD_WORKERS_MAX are left."""
+        session_counts = {pid: (await self._ask_master(f"@!{pid} show sess")).count("\n") for pid in old}
+        for pid in sorted(old, key=session_counts.__getitem__)[:-OLD_WORKERS_MAX]:
             # We cannot send a signal: HAProxy reports the pids of its own PID namespace, which is not ours.
             await self._ask(MASTER_SOCKET, f"expert-mode on; @!{pid} debug dev exit 0")
 

@@ -55,7 +55,7 @@ class ReplicaSetDraft:
 
     @property
     def pods_max(self) -> int:
-        """The most pods that the ReplicaSet may have: its size, or more while surplus pods still exist."""
+        """How many pods count against maxSurge: the planned size, or more while surplus pods still exist."""
         return max(self.size, self.original.status.replicas)
 
     @property
@@ -133,13 +133,13 @@ def scale_down_old(deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], 
     drafts = [*old, new]
     minimum = wanted_replicas(deployment) - max_unavailable(deployment)
     unavailable_new = max(0, new.size - new.available)
-    budget = sum(draft.size for draft in drafts) - minimum - unavailable_new
+    removable_pods = sum(draft.size for draft in drafts) - minimum - unavailable_new
     ordered = sorted(active(old), key=lambda d: (ns_of(d.original.metadata.creationTimestamp), d.name))
     # First remove unavailable pods, which costs no availability.
     for draft in ordered:
-        unavailable_removed = min(max(0, budget), draft.size - draft.available)
+        unavailable_removed = min(max(0, removable_pods), draft.size - draft.available)
         draft.size -= unavailable_removed
-        budget -= unavailable_removed
+        removable_pods -= unavailable_removed
     # Then remove the available pods that exceed the minimum.
     spare = sum(draft.available for draft in drafts) - minimum
     for draft in ordered:
@@ -170,10 +170,10 @@ def is_scaling(deployment: apps.Deployment, drafts: Iterable[ReplicaSetDraft]) -
 def scale(deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], new: ReplicaSetDraft | None) -> None:
     """Distributes the Deployment's replicas over its active drafts, without advancing the rollout."""
     replicas = wanted_replicas(deployment)
-    only = _active_or_latest(old, new)
-    if only is not None:
-        only.size = replicas
-        _annotate_sizes(deployment, [only])
+    sole_draft = _active_or_latest(old, new)
+    if sole_draft is not None:
+        sole_draft.size = replicas
+        _annotate_sizes(deployment, [sole_draft])
         return
     if new is not None and _is_saturated(deployment, new):
         for draft in active(old):
@@ -231,13 +231,13 @@ def _proportion(deployment: apps.Deployment, draft: ReplicaSetDraft, to_add: int
     remaining = to_add - added
     if draft.size == 0 or remaining == 0:
         return 0
-    share = _fraction(deployment, draft)
+    share = _proportional_change(deployment, draft)
     # No ReplicaSet may grow while the total shrinks, or the reverse. `share` can have the wrong sign if the
     # annotation MAX_REPLICAS is wrong, for example because another Deployment used to own the ReplicaSet.
     return max(0, min(share, remaining)) if to_add > 0 else min(0, max(share, remaining))
 
 
-def _fraction(deployment: apps.Deployment, draft: ReplicaSetDraft) -> int:
+def _proportional_change(deployment: apps.Deployment, draft: ReplicaSetDraft) -> int:
     """Returns by how much a draft's size changes if it keeps its share of the total."""
     replicas = wanted_replicas(deployment)
     if replicas == 0:
