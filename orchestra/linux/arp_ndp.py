@@ -79,8 +79,8 @@ def decode_query(ether_type: int, payload: bytes, mac: bytes) -> AddressQuery | 
         len(message) < max(length, 24)
         # A hop limit of 255 proves that no router has forwarded the packet.
         or (payload[6], payload[7], message[0], message[1]) != (ICMPV6, 255, SOLICITATION, 0)
-        or length % 8
-        or _checksum(payload[8:40], message)
+        or length % 8 != 0
+        or _checksum(payload[8:40], message) != 0
     ):
         return None
     return AddressQuery(message[8:24], payload[8:24], mac)
@@ -113,6 +113,7 @@ def probe_frame(address: bytes, mac: bytes) -> Frame:
     It is an ARP probe, or the neighbour solicitation of duplicate address detection.
     """
     if len(address) == 4:
+        # The sender IP and the target MAC are all zeros.
         return Frame(ARP, BROADCAST, _ARP_REQUEST + mac + bytes(4) + bytes(6) + address)
     group = solicited_node_group(address)
     message = bytearray(struct.pack("!B7x16s", SOLICITATION, address))

@@ -1,13 +1,12 @@
 """Remembers across a restart that a master was stopped gracefully, by a marker file in its data directory.
 
-One master at a time is elected to lead, which means to run the controllers. If a gracefully stopped master is
-the first to lead after its restart, the whole cluster was probably shut down on purpose. A node that has not
-reconnected then counts as shut down, and not as crashed.
+A master is a control plane server. One master at a time is elected to lead, which means to run the
+controllers. If a gracefully stopped master is the first to lead after its restart, the whole cluster was
+probably shut down on purpose. A node that has not reconnected then counts as shut down, and not as crashed.
 
 This matters for an Orchestra feature that Kubernetes lacks: a volume on a node's disk can be copied to
-another node periodically. If the volume's node has crashed, the copy replaces the volume, and the writes
-since the last copying are lost. If the node was shut down, the volume stays on it, and waits for it to
-return.
+another node periodically. If the volume's node has crashed, the copy replaces the volume, and the writes that
+the copy lacks are lost. If the node was shut down, the volume waits for the node to return.
 
 `run.py` calls `record` at a graceful stop. `consume` is called whenever this master becomes the leader.
 """

@@ -11,13 +11,13 @@ grace period. The `WorkerContext` has what all workers share, such as the node's
 (ConfigMaps and Secrets). In the `NodeNetwork`, `catalog` has the Services and EndpointSlices, `topology` the
 address ranges of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
 
-After the cluster's store was restored from a backup, the master's objects are out of date, and applying them
+After the cluster's database was restored from a backup, the master's objects are outdated, and applying them
 at once would interrupt the Services. `RestoreGracePeriod` softens this for a short time after a restore:
 
 - It holds back the master's EndpointSlices, so that traffic still goes to the pods that got it before. At
   other times, its `set_slice` and `remove_slice` pass each change straight to the `catalog`.
 - It lets such pods keep running although they are unlisted.
-- It delays the start of pods with PersistentVolumeClaims, which wait in its `deferred`.
+- It delays the start of pods with PersistentVolumeClaims. Its dictionary `deferred` has them by uid.
 """
 
 import asyncio
@@ -103,7 +103,7 @@ class UpdateHandler:
                 self._network.pods.pool.reserve(uid, checkpoint.addresses_in(pod.status))
 
     def stored(self, uid: str) -> core.Pod | None:
-        """Returns the stored pod with this uid if it has not been started again, otherwise None."""
+        """Returns the pod as it was saved on disk, or None if none is kept or it has been started again."""
         return self._stored.get(uid)
 
     def start_static(self, pod: core.Pod) -> None:
@@ -156,8 +156,8 @@ class UpdateHandler:
     async def _start_assigned(self, pod: core.Pod) -> None:
         """Starts a pod that the master has assigned to this node.
 
-        Unlisted pods that still run after a restore are stopped first if they share a PersistentVolumeClaim
-        with it.
+        After a restore from a backup, unlisted pods may still run. They are stopped first if they share a
+        PersistentVolumeClaim with this pod.
         """
         for uid in self._restore_grace.pop_conflicting_pods(pod):
             await self._stop_unlisted(uid)
@@ -202,7 +202,7 @@ class UpdateHandler:
             self._context.configs.end_list()
         for order in orders.orders:
             match order.object.WhichOneof("object"):
-                # The cluster's store was restored from a backup, `age_ms` ago.
+                # The cluster's database was restored from a backup, `age_ms` ago.
                 case "restored":
                     self._restore_grace.begin(order.object.restored.age_ms / 1000)
                 # The master knows that the node's pods are up to date, and sends this marker instead of them.
@@ -221,6 +221,7 @@ class UpdateHandler:
             # A `resumed` snapshot has only the Services and slices that changed since the last session, so
             # the node has to keep those that it omits.
             if not orders.resumed:
+                # `kept_slices` are the keys of the EndpointSlices from before a restore from a backup.
                 self._network.catalog.keep_only(
                     initial.services, initial.slices | self._restore_grace.kept_slices()
                 )
@@ -250,6 +251,7 @@ class UpdateHandler:
             return
         for worker in self._registry:
             if worker.network.has_stale_address:
+                # The pod's IP address is no longer in the node's pod CIDR.
                 why = f"Pod has lost its address {worker.network.addresses[0]}: the node's network changed"
                 await self._registry.tell(worker, events.PodFailed("PodNetworkLost", why))
 
@@ -289,6 +291,7 @@ class UpdateHandler:
             elif not self._restore_grace.defer_if_needed(pod):
                 await self._start_assigned(pod)
         self._stored.clear()
+        # Releases the IP addresses of all other pods.
         self._network.pods.pool.keep_only(self._registry.uids())
         await asyncio.to_thread(
             remove_orphaned_directories, self._context.settings.data_dir, self._registry.uids
@@ -307,15 +310,14 @@ class UpdateHandler:
 
     async def _update_pod(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
-        # Only a mirror pod has such a hash, which is that of its static pod.
+        # `mirrored_hash` is the hash of a mirror pod's static pod, and "" for any other pod.
         if mirrored_hash(pod):
             self._update_mirror_pod(pod)
             return
         # This is the static pod's worker if `uid` is that of a mirror pod, otherwise None.
         static = self._registry.remove_mirror(uid) if removed else None
         if static is not None:
-            # A mirror pod was removed. Its static pod keeps running, and this report creates a new mirror
-            # pod.
+            # A mirror pod was removed. Its static pod keeps running, and this report creates a new mirror.
             self._report(static.pod_report())
             return
         if self._registry.is_packed(uid) and not removed and not pod.metadata.HasField("deletionTimestamp"):
@@ -338,8 +340,7 @@ class UpdateHandler:
             await self._registry.tell(worker, PodChanged(pod))
         elif pod.metadata.HasField("deletionTimestamp"):
             await asyncio.to_thread(PodDirectory.of(self._context.settings.data_dir, pod).remove)
-            # The deleted pod does not run here. An earlier session may have ended before it could report
-            # that.
+            # The deleted pod does not run here. An earlier session may have ended before it reported that.
             meta = pod.metadata
             self._report(
                 wire.PodReport(

@@ -1,9 +1,10 @@
-"""The Backups gRPC service: the parts of a cluster backup that are not in the key-value store.
+"""The Backups gRPC service, for the data of a cluster backup that is not in the key-value store.
 
-Those parts are called *items*. An item is either a blob of an image in the built-in registry of the masters
-(the control plane servers), or the data of a PersistentVolume, which the node agent (like the kubelet) on the
-volume's node exports. The command line calls the service to save and restore backups. The *leader*, the
-master that runs the controllers, uses `BackupsService.parts` for scheduled backups.
+That data consists of *items*, each of which is streamed as a series of *parts*. An item is either a blob of
+an image in the built-in registry of the masters (the control plane servers), or the data of a
+PersistentVolume, which the node agent (like the kubelet) on the volume's node exports. The command line calls
+the service to save and restore backups. The *leader*, the master that runs the controllers, uses
+`BackupsService.parts` for scheduled backups.
 
 Agents connect to the leader, whose *hub* (`AgentHub`) holds a session for each connected node. On other
 masters `AgentsService.hub` is None, and `Forwarding` passes the calls that concern volumes to the leader.
@@ -81,7 +82,7 @@ class BackupsService:
                 yield part
 
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[pb.ItemPart, None]:
-        """Yields the chunks of each item in turn. If an item cannot be read, its last part has the error.
+        """Yields the parts of each item in turn. If an item cannot be read, its last part has a `problem`.
 
         Only the leader can read volumes. Raises: ApiError if the store is unavailable.
         """
@@ -101,8 +102,8 @@ class BackupsService:
         """Returns the item name and the chunks of each distinct blob in the registry."""
         if self._registry is None:
             return []
-        # Under the key prefix PREFIX, the key-value store has a metadata record for each blob and manifest.
-        # The content is on the masters' disks, and `pieces.chunks(record)` yields it.
+        # The key-value store has a metadata record for each blob and manifest, in the keys that begin with
+        # PREFIX. The content is on the masters' disks, from which the registry's `pieces` reads it.
         records = [record_of(kv) async for kv in self._registry.records.scan(PREFIX)]
         by_digest = {record.digest: record for record in records}
         return [
@@ -128,8 +129,8 @@ class BackupsService:
             hub = self._require_hub()
             node = volumes.node_of(volume)
             try:
-                # For EXPORT, `target` acts only as a flag, and nothing is written to COPY_FOLDER. Any
-                # non-empty value makes the agent pause the volume's pods briefly, to get a consistent copy.
+                # A non-empty `target` makes the agent pause the volume's pods briefly, to get a consistent
+                # copy. EXPORT writes nothing to that folder, so the choice of COPY_FOLDER is arbitrary.
                 command = _copy_command(
                     volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
                 )

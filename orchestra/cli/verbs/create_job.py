@@ -49,6 +49,7 @@ async def _create_job(session: Session) -> int:
     # the objects if --output asks for them.
     changes = ChangePrinter(session)
     name = generated.one_name(session.arguments, subcommand="job")
+    # `getattr` is needed because `from` is a Python keyword.
     if source := getattr(session.options, "from"):
         job = await _job_from_cron_job(session, name, source)
     else:

@@ -35,9 +35,9 @@ def _container_from_flags(session: Session, name: str) -> core.Container:
     Unlike in Kubernetes, a container needs no image: it then runs a program that is installed on the node.
     """
     options = session.options
-    words = session.trailing_arguments or ([] if options.image else [_SHELL])
+    command = session.trailing_arguments or ([] if options.image else [_SHELL])
     container = generated.container(
-        name, image=options.image, command=words, env=generated.environment(options.env)
+        name, image=options.image, command=command, env=generated.environment(options.env)
     )
     if options.stdin:
         container.stdin = True
@@ -52,27 +52,28 @@ async def _debug(session: Session) -> int:
         raise UsageError("one POD or TYPE/NAME is required for debug; the command comes after --")
     if options.tty and not options.stdin:
         raise UsageError("-i/--stdin is required for containers with -t/--tty=true")
-    word = session.arguments[0]
+    argument = session.arguments[0]
     # `select` parses TYPE/NAME arguments into `targets`, which are pairs of a kind and a name.
-    kind, node_name = select([word]).targets[0] if "/" in word else (None, "")
+    kind, node_name = select([argument]).targets[0] if "/" in argument else (None, "")
     if kind is NODE:
-        pod, name = await _create_node_debug_pod(session, node_name)
+        pod, container_name = await _create_node_debug_pod(session, node_name)
     else:
-        pod, name = await _add_ephemeral_container(session, word)
+        pod, container_name = await _add_ephemeral_container(session, argument)
     if not options.stdin and not options.attach:
         return 0
+    timeout_seconds = options.pod_running_timeout
     exit_code = await attach_when_running(
-        session, pod, name, stdin=options.stdin, tty=options.tty, timeout_seconds=options.pod_running_timeout
+        session, pod, container_name, stdin=options.stdin, tty=options.tty, timeout_seconds=timeout_seconds
     )
     # The exit code is None if it is unknown.
     return exit_code or 0
 
 
-async def _add_ephemeral_container(session: Session, word: str) -> tuple[core.Pod, str]:
-    """Adds an ephemeral container to the pod that `word` names. Returns the pod and the container's name."""
+async def _add_ephemeral_container(session: Session, argument: str) -> tuple[core.Pod, str]:
+    """Adds an ephemeral container to a pod. Returns the pod and the container's name."""
     options = session.options
-    # If `word` names a workload or a Service, this picks one of its pods.
-    pod, _named_object = await pod_named(session, word)
+    # `argument` names the pod, or else a workload or a Service, of which this picks one pod.
+    pod, _named_object = await pod_named(session, argument)
     name = options.container
     if not name:
         name = f"debugger-{_random_suffix()}"

@@ -26,7 +26,7 @@ from orchestra.objects.workloads.replacements import is_daemon
 from orchestra.pb import core
 
 # One plan orders at most this many nodes. The next plan can order more.
-ADDED_MAX: Final = 100
+NODES_PER_PLAN_MAX: Final = 100
 
 
 class ScaleUpPlanner:
@@ -117,6 +117,7 @@ class ScaleUpPlanner:
                 # A node in `needed` is not removed by this plan's scale-down.
                 self._model.needed.add(node)
             if node in self._ordered:
+                # Records the pod as a reason for ordering nodes of this shape.
                 self._plan.triggering_pods.setdefault(self._ordered[node], []).append(pod)
 
     def _cancel_drain_for(self, pod: core.Pod) -> str | None:
@@ -173,9 +174,12 @@ class ScaleUpPlanner:
         if record.is_backing_off(self._cluster.now):
             # Ordering pauses after a failure. `problem` describes the last one.
             return record.problem
-        return f"{ADDED_MAX} nodes are being ordered first" if len(self._ordered) >= ADDED_MAX else ""
+        if len(self._ordered) >= NODES_PER_PLAN_MAX:
+            return f"{NODES_PER_PLAN_MAX} nodes are being ordered first"
+        return ""
 
     def _order(self, shape: NodeShape, name: str) -> None:
+        """Orders a real node for a simulated one. The plan's `add` counts the nodes to order, by shape."""
         self._ordered[name] = shape.name
         self._sizes[shape.name] += 1
         self._plan.add[shape.name] = self._plan.add.get(shape.name, 0) + 1

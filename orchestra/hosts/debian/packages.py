@@ -62,7 +62,7 @@ def version_order(version: str) -> list[list[tuple[list[int], int]]]:
 
 def newest_package(name: str, indexes: Mapping[str, bytes]) -> Package | None:
     """Returns the newest version of a package in any of the indexes, or None if none lists it."""
-    # An index is 50 MB long, so only this package's paragraphs are parsed.
+    # An index can be 50 MB long, so only this package's paragraphs are parsed.
     pattern = re.compile(b"Package: " + re.escape(name.encode()) + rb"\n(?:.+\n)*")
     found = [
         _package(name, each[0].decode(errors="replace"), url)
@@ -108,8 +108,8 @@ def files_of(deb: bytes, is_wanted: Callable[[str], object]) -> Iterator[tuple[s
     """Yields the path and content of each file in a .deb package whose path `is_wanted` accepts.
 
     If an accepted symbolic link points to such a file in the same folder, the file takes the link's name:
-    `libz.so.1.3` is yielded only as `libz.so.1`, the name by which programs load it. That works even on a
-    file system without links. Other links are left out.
+    `libz.so.1.3` is yielded only as `libz.so.1`, the name by which programs load it. So the caller need not
+    create any links. Other links are left out.
 
     Raises: ValueError, tarfile.TarError.
     """

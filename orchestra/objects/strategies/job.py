@@ -183,12 +183,12 @@ def job_warnings(spec: batch.JobSpec, path: str) -> Iterator[Violation]:
 def _generate_labels(job: batch.Job) -> None:
     """Adds the generated labels and selector to a Job, unless it has manualSelector.
 
-    It overwrites existing labels with the same keys. A manifest from `get -o yaml` has those labels with the
-    uid of the Job that it was copied from.
+    It overwrites existing labels with the same keys, because a manifest copied from `get -o yaml` has the uid
+    of the original Job in them.
     """
     labels = job.spec.template.metadata.labels
     # An invalid name is kept out of the labels, so that the user gets an error only for the name itself.
-    is_name_valid = not names.label_value(job.metadata.name)
+    is_name_valid = names.label_value(job.metadata.name) is None
     if not job.spec.manualSelector and job.spec.HasField("template") and is_name_valid:
         # These labels have the Job's name and uid. UID_LABEL is batch.kubernetes.io/controller-uid.
         generated = jobs.generated_labels(job)

@@ -11,7 +11,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
-_METADATA_BYTES_MAX = 256 * 1024
+_ATTACHMENT_METADATA_BYTES_MAX = 256 * 1024
 _MESSAGE_BYTES_MAX = 1024
 
 
@@ -31,7 +31,7 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
     def validate(self, errors: FieldErrors, obj: storage.VolumeAttachment) -> None:
         spec = obj.spec
         source = obj.spec.source
-        # The last argument checks the value's syntax. `check_required` also rejects an empty value.
+        # The functions from `names` check the syntax. `check_required` also rejects an empty value.
         errors.check_required("spec.attacher", spec.attacher, names.driver_name)
         errors.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
         exactly_one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
@@ -57,11 +57,9 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
         self, errors: FieldErrors, new: storage.VolumeAttachment, old: storage.VolumeAttachment
     ) -> None:
         status = new.status
-        if (
-            sum(len((key + text).encode()) for key, text in status.attachmentMetadata.items())
-            > _METADATA_BYTES_MAX
-        ):
-            errors.too_long("status.attachmentMetadata", _METADATA_BYTES_MAX)
+        metadata_bytes = sum(len((key + text).encode()) for key, text in status.attachmentMetadata.items())
+        if metadata_bytes > _ATTACHMENT_METADATA_BYTES_MAX:
+            errors.too_long("status.attachmentMetadata", _ATTACHMENT_METADATA_BYTES_MAX)
         for field, error in (("attachError", status.attachError), ("detachError", status.detachError)):
             if len(error.message.encode()) > _MESSAGE_BYTES_MAX:
                 errors.too_long(f"status.{field}.message", _MESSAGE_BYTES_MAX)

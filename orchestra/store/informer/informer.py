@@ -57,6 +57,7 @@ def latest(old: ObjectT | None, new: ObjectT | None) -> ObjectT:
 
 def owner_uids(obj: ApiObject) -> Iterable[str]:
     """The uids of an object's owners."""
+    # `[:]` copies the protobuf field to a list, which is faster to iterate over.
     return [owner.uid for owner in obj.metadata.ownerReferences[:]]
 
 
@@ -103,7 +104,7 @@ class Informer(ObjectCache[ObjectT_co]):
     ) -> None:
         def decode(stored: bytes, revision: int) -> ObjectT_co:
             # This sets the resourceVersion. Orchestra stores metadata.managedFields compressed, and `packed`
-            # leaves them compressed. `key` is used only in error messages.
+            # leaves them so. The object's key in the store is needed only for error messages, and is omitted.
             encoded = with_revision(kind, key=b"", value=stored, revision=revision, packed=True)
             return kind.message.FromString(encoded)
 
@@ -120,7 +121,7 @@ class Informer(ObjectCache[ObjectT_co]):
         self._trim = trim
         self._on_unreadable = on_unreadable
         self.synced = asyncio.Event()
-        # If set, `run` awaits this once before the first list.
+        # If set, `run` awaits this once before the first list, for example to let other informers list first.
         self.before_list: Callable[[], Awaitable[None]] | None = None
         self._objects = objects
         # Each handler, with the mask of the parts whose updates it wants.
@@ -378,7 +379,7 @@ class Informer(ObjectCache[ObjectT_co]):
             if self._trim is None:
                 return event.obj
             # The `trim` function for CustomResourceDefinitions drops their OpenAPI schemas, which are slow to
-            # decode. So cut large ones out of the bytes first. Other values are returned unchanged.
+            # decode. So cut large schemas out of the bytes first. Other objects are not changed.
             value = without_large_crd_schemas(self.kind, event.value)
             if value is not event.value:
                 event = event.with_object(event.type, value)

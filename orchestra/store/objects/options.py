@@ -24,7 +24,7 @@ class WriteOptions:
     manager: str = ""
     # Whether the write is validated exactly as Kubernetes would. That is so for all REST requests, and for
     # gRPC requests about custom objects. Other gRPC requests and the controllers' writes stay compatible with
-    # the laxer validation of release 0.4.0: what that release accepted causes a warning instead of an error.
+    # the laxer validation of Orchestra 0.4.0: what that release accepted causes a warning, not an error.
     strict: bool = False
     # How unknown and duplicate fields in a patch are treated: Kubernetes' `fieldValidation`.
     unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"
@@ -44,8 +44,8 @@ class WriteOptions:
     planned: tuple[Any, ...] = ()
     # For a request from Terraform: the keys of the annotations that Orchestra itself adds to this kind. The
     # REST API omits them from its responses to Terraform, which would treat them as drift. Terraform's
-    # updates therefore lack them, and the write preserves the stored ones. This does not apply to an
-    # annotation that Terraform or a server-side apply has set.
+    # updates therefore lack them, and the write preserves the stored ones. An annotation is not hidden if
+    # Terraform or a server-side apply has set it.
     hidden_annotations: tuple[str, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:

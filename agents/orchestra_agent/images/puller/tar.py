@@ -28,8 +28,8 @@ _GNU_MAGIC: Final = b"ustar  \0"
 # Prefixes of the keys of pax records.
 _XATTR: Final = b"SCHILY.xattr."
 _SPARSE: Final = b"GNU.sparse."
-# `TarReader` calls `count_work` once more for every so many pax records or fragments of an entry.
-_RECORDS_PER_ENTRY: Final = 16
+# `TarReader` counts this many pax records or fragments as one unit of work: one call of `count_work`.
+_RECORDS_PER_WORK_UNIT: Final = 16
 _DISK_BLOCK_BYTES: Final = 4096
 
 
@@ -90,8 +90,7 @@ class TarReader:
                 )
                 while self._unread_bytes:
                     self._take_contents(self._unread_bytes)
-                # Skip the padding. It may be missing: some tools end an archive right after the last
-                # contents.
+                # Skip the padding. It may be missing: some tools end an archive right after the last file.
                 self._read(-entry.size % _BLOCK_BYTES)
         except ValueError:
             raise LayerRejected("it is not a tar archive, or a damaged one") from None
@@ -100,7 +99,7 @@ class TarReader:
         """Yields the contents of the current entry piece by piece, each with its offset in the file."""
         fragments = [(0, entry.size)] if entry.fragments is None else entry.fragments
         for number, (offset, length) in enumerate(fragments, 1):
-            if number % _RECORDS_PER_ENTRY == 0:
+            if number % _RECORDS_PER_WORK_UNIT == 0:
                 self._count_work()
             end = offset + length
             while offset < end:
@@ -142,7 +141,7 @@ class TarReader:
         if len(data) < size:
             raise ValueError
         # Each pax record, and each number of a sparse map in format 1.0, ends with a newline.
-        for _ in range(data.count(b"\n") // _RECORDS_PER_ENTRY):
+        for _ in range(data.count(b"\n") // _RECORDS_PER_WORK_UNIT):
             self._count_work()
         return data[:size]
 
@@ -160,8 +159,7 @@ class TarReader:
             if _ZERO_BLOCK.startswith(block):
                 break
             entry = _parse_header(block)
-            # These types are extended headers: pax, global pax (ignored), and GNU's long path and link
-            # target.
+            # These types are extended headers: pax, global pax (ignored), GNU long path and GNU long link.
             if entry.kind not in b"xgLK":
                 self._count_work()
                 records |= long_names
@@ -185,18 +183,18 @@ class TarReader:
     def _expand_sparse(self, entry: TarEntry, block: bytes, records: dict[bytes, bytes]) -> TarEntry:
         """Gives a sparse file its true name and size, and its fragments. Other entries stay as they are."""
         version = records.get(_SPARSE + b"major", b""), records.get(_SPARSE + b"minor", b"")
-        listed = records.get(_SPARSE + b"map", b"")
+        map_record = records.get(_SPARSE + b"map", b"")
         size = int(records.get(_SPARSE + b"size") or records.get(_SPARSE + b"realsize") or entry.size)
         if entry.kind == _SPARSE_FILE:
             numbers = self._read_old_map(block)
             # This field of the old GNU header holds the file's real size.
             size = _parse_number(block[483:495])
         elif version == (b"1", b"0"):
-            numbers = self._read_map()
-        elif version in ((b"0", b"0"), (b"0", b"1")) or (listed and not any(version)):
-            for _ in range(listed.count(b",") // (2 * _RECORDS_PER_ENTRY)):
+            numbers = self._read_pax_map()
+        elif version in ((b"0", b"0"), (b"0", b"1")) or (map_record and not any(version)):
+            for _ in range(map_record.count(b",") // (2 * _RECORDS_PER_WORK_UNIT)):
                 self._count_work()
-            numbers = list(map(int, listed.split(b","))) if listed else []
+            numbers = list(map(int, map_record.split(b","))) if map_record else []
         else:
             return entry
         fragments = list(zip(numbers[::2], numbers[1::2], strict=True))
@@ -216,8 +214,7 @@ class TarReader:
         The header has room for four pairs. More follow in extension blocks.
         """
         numbers: list[int] = []
-        # A pair has two numbers of 12 bytes each. The byte after the pairs says whether another block
-        # follows.
+        # A pair has two numbers of 12 bytes each. The byte after the pairs says if another block follows.
         pairs = block[386:482]
         is_extended = block[482]
         while True:
@@ -234,7 +231,7 @@ class TarReader:
             pairs = block[:504]
             is_extended = block[504]
 
-    def _read_map(self) -> list[int]:
+    def _read_pax_map(self) -> list[int]:
         """Reads the sparse map of GNU's pax format 1.0, as alternating offsets and lengths.
 
         The map precedes the file's contents, with one number on each line. The first is the number of pairs.
@@ -271,7 +268,8 @@ def _parse_header(block: bytes) -> TarEntry:
     name, mode, uid, gid, size, mtime, checksum, kind, target, magic, major, minor, tail, trailer = (
         _HEADER.unpack(block)
     )
-    # The checksum is the sum of the header's bytes, with its own field counted as spaces.
+    # The checksum is the sum of the header's bytes, with its own field counted as spaces. `translate` drops
+    # the zero bytes, which only makes the summing faster.
     checksum_error = (
         sum(block.translate(None, b"\0")) - sum(checksum) + 8 * ord(" ") - _parse_number(checksum)
     )
@@ -324,8 +322,7 @@ def _prefix_and_atime(magic: bytes, tail: bytes, trailer: bytes) -> tuple[bytes,
 def _parse_pax_records(data: bytes) -> dict[bytes, bytes]:
     """Parses a pax header, whose records are `LENGTH KEY=VALUE` and a newline."""
     records: dict[bytes, bytes] = {}
-    # GNU's sparse format 0.0 repeats two keys for each fragment. Convert them to the single list of format
-    # 0.1.
+    # GNU's sparse format 0.0 repeats two keys for each fragment. Convert them to format 0.1's single list.
     sparse_map = []
     offset = 0
     while offset < len(data):

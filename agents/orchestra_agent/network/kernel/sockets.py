@@ -2,7 +2,7 @@
 
 If the agent runs without root, its pods can be reached only from a separate network namespace.
 `netns.pod_network.is_internal_address` is then true for the pods' addresses. `netns.socket_towards` creates a
-socket in that namespace for such an address, and in the machine's own namespace for any other.
+non-blocking socket: in that namespace for such an address, and in the machine's own namespace for any other.
 """
 
 import asyncio

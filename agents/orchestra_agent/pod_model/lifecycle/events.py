@@ -90,11 +90,11 @@ class ImagesReady:
 
     container: str
     run: int
-    # The image's name as the manifest gives it.
+    # The image's name as the pod's spec gives it.
     image: str
     # (volume name, image ID) of each image. The volume name is "" for the container's own image.
     image_ids: tuple[tuple[str, str], ...]
-    # The image's STOPSIGNAL, or 0 if it has none or the manifest overrides it.
+    # The image's STOPSIGNAL, or 0 if it has none or the pod's spec overrides it.
     image_signal: int
 
 
@@ -183,7 +183,7 @@ class PreStopDone:
 
 @dataclass(frozen=True, slots=True)
 class ContainersAdded:
-    """Ephemeral containers were added to the running pod. `plans` has their settings from the manifest."""
+    """Ephemeral containers were added to the running pod. `plans` has their settings from the pod's spec."""
 
     plans: tuple[ContainerPlan, ...]
 
@@ -202,14 +202,14 @@ class PodDeleted:
     # Whether the pod's status in the API says Ready. Nodes route connections by that status, which can lag
     # behind. So such a pod is drained even if the state machine already considers it not ready.
     is_ready_in_api: bool = False
-    # Draining times out after 3 seconds plus this time. The master sets it in a large cluster, where it takes
-    # longer to remove the pod from its Services on all nodes.
+    # Draining times out after 3 seconds plus this time. The master asks for extra time in a large cluster,
+    # where it takes longer to remove the pod from its Services on all nodes.
     extra_drain_ns: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class DeadlineChanged:
-    """The manifest has a new activeDeadlineSeconds."""
+    """The pod's spec has a new activeDeadlineSeconds."""
 
     # The new value, as a duration and not a point in time.
     deadline_ns: int

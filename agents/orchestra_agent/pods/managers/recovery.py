@@ -106,8 +106,8 @@ def _missed_events(
                 Phase.WAITING if machine.state.stage in (Stage.OPENING, Stage.RUNNING) else Phase.DONE
             )
         else:
-            # The runtime has no record of the container, so its real exit status is unknown. Report the
-            # status that containers get when the runtime dies: killed by SIGKILL, with exit code 137.
+            # The runtime has no record of the container, so its real exit status is unknown. Report it as if
+            # it was killed (exit code 137) when the spawner, the parent process of all containers, died.
             code, signal, reason, message = SPAWNER_LOST
             yield events.Exited(
                 container.plan.name, container.run, code, signal, now_ns, message, reason=reason
@@ -116,7 +116,7 @@ def _missed_events(
         # Going back one stage makes the machine close the sandbox again, which is harmless if it is closed.
         machine.state.stage = Stage.STOPPING
     elif machine.state.stage is Stage.CLOSED and machine.state.deleted:
-        # The pod was deleted and has stopped, but the agent died before it removed the pod's checkpoint.
-        # Repeating the event makes the state machine remove that and the pod's files. `skip_drain` means not
-        # to wait until nodes have stopped routing traffic to the pod.
+        # The pod was deleted and has stopped, but the agent died before it cleaned up. Repeating the event
+        # makes the state machine remove the pod's checkpoint and files. `skip_drain` means not to wait until
+        # nodes have stopped routing traffic to the pod.
         yield events.PodDeleted(grace_ns=0, skip_drain=True)

@@ -19,15 +19,15 @@ MEMORY: Final = "Memory"
 # Any user of a container may write.
 _MODE: Final = 0o777
 # Set-group-ID: files made in the directory belong to its group.
-_KEEPS_GROUP: Final = 0o2000
+_SET_GROUP_ID: Final = 0o2000
 
 
 def follows_kubelet_defaults(pod: core.Pod, spawner_root: str) -> bool:
     """Returns whether a pod's volumes get exactly the kubelet's modes and sizes.
 
-    They do if the node can mount volumes and a container of the pod names an image. Unlike Kubernetes,
-    Orchestra also runs pods without images, whose programs come from the node. `spawner_root` is a path, of
-    which only one thing matters here: it is "" if the node cannot mount volumes.
+    They do if a container of the pod names an image, and the node has a mount namespace for volumes. (Unlike
+    Kubernetes, Orchestra also runs pods without images, whose programs come from the node.) `spawner_root` is
+    the path at which the agent sees the "/" of that namespace, or "" if the node has none.
     """
     return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
 
@@ -58,7 +58,7 @@ def provide_empty_dir(
     mode = source.mode if source.HasField("mode") else _MODE | (stat.S_ISVTX if is_sticky else 0)
     if group >= 0:
         os.chown(directory, -1, group)
-        mode |= _KEEPS_GROUP
+        mode |= _SET_GROUP_ID
     directory.chmod(mode)
 
 
@@ -73,7 +73,7 @@ def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFac
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]
     if node is not None:
-        # `pids=0` means no limit on the number of processes.
+        # The limit on processes (`pids`) does not matter here.
         pod_cgroup_limits = limits_of_pod(pod, pids=0)
         allocatable_bytes = node.memory_bytes
         limits += [pod_cgroup_limits.memory, allocatable_bytes]

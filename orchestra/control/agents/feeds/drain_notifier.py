@@ -5,9 +5,9 @@ with the *leader*, the control plane server that runs the controllers and this m
 its send queue.
 
 A pod is *drained* once every connected agent has confirmed that it routes no new connections to the pod, or
-at the latest at a *deadline* shortly after the deletion. The class `Drains` decides that without I/O: its
-methods return the (node, pod uid) of each newly drained pod. This module adds the timers, and sends the
-Drained messages.
+at the latest at a *deadline* shortly after the deletion. This is unrelated to `kubectl drain`. The class
+`Drains` decides without I/O: its methods return the (node, pod uid) of each newly drained pod. This module
+adds the timers, and sends the Drained messages.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ from orchestra.control.agents.sessions import SessionTable
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
-# How many Drained messages are queued in one event loop iteration.
-_AT_ONCE: Final = 128
+# At most this many Drained messages are queued in one event loop iteration.
+_MESSAGES_PER_ITERATION: Final = 128
 # A placeholder node name that stands for all agents that have yet to connect to a new leader.
 _UNCONNECTED_AGENTS: Final = ""
 
@@ -66,15 +66,15 @@ class DrainNotifier:
 
     def notify(self, drained: list[tuple[str, str]]) -> None:
         """Sends Drained for each (node, pod uid) to that node's agent, if it is connected."""
-        is_sending = bool(self._unsent)
+        is_send_scheduled = bool(self._unsent)
         self._unsent.extend(drained)
-        if drained and not is_sending:
+        if drained and not is_send_scheduled:
             self._send()
 
     def _send(self) -> None:
-        if len(self._unsent) > _AT_ONCE:
+        if len(self._unsent) > _MESSAGES_PER_ITERATION:
             asyncio.get_running_loop().call_soon(self._send)
-        for _ in range(min(_AT_ONCE, len(self._unsent))):
+        for _ in range(min(_MESSAGES_PER_ITERATION, len(self._unsent))):
             node, uid = self._unsent.popleft()
             session = self._sessions.get(node)
             if session is not None:

@@ -3,8 +3,8 @@
 An aggregated server is an extension API server that an APIService registers. It stores its objects itself, so
 the informers of the masters (the control plane servers) do not have them. The garbage collector uses this
 cache to find owners and dependents among them, the namespace controller deletes them with their namespace,
-and autoscalers look up the kinds of their targets. The module `availability` checks that each server
-responds, and refreshes its kinds with each check.
+and the HorizontalPodAutoscaler controller looks up the kinds of its targets. The module `availability` checks
+that each server responds, and refreshes its kinds with each check.
 
 A `RemoteKind` is one version of a kind at such a server, and its `discovery_entry` is its APIResource in the
 server's discovery document. A `RemoteObject` has only an object's kind and metadata.
@@ -36,7 +36,7 @@ log = get_logger("controllers.aggregation")
 
 # This annotation of an APIService lists the namespaced resources of its server. It is absent if the server
 # has none, or has never answered a check. The deletion of a namespace waits only for servers that have the
-# annotation. Unlike the kinds in memory, it is still known if a master restarts while the server is down.
+# annotation. It is stored in the API so that it survives a master's restart while the server is down.
 NAMESPACED_RESOURCES_ANNOTATION: Final = "orchestra.dev/namespaced-resources"
 # The most kinds of one server that are watched, since each watch takes a connection. Objects of further kinds
 # are not garbage collected, but they are still deleted with their namespace.
@@ -246,6 +246,7 @@ class AggregatedApis:
                         while True:
                             resource_version = await self._watch(kind, cache, resource_version)
                             backoff.reset()
+                            # Avoids a busy loop if the server ends each watch immediately.
                             await asyncio.sleep(1)
                 except ApiError as error:
                     write_log = log.debug if has_logged_failure else log.info
@@ -266,7 +267,7 @@ class AggregatedApis:
         for count, (key, obj) in enumerate(fresh.items()):
             self._apply_change(kind, key, obj)
             if count % 500 == 0:
-                await asyncio.sleep(0)
+                await asyncio.sleep(0)  # Lets other tasks run.
         self.on_kind_listed(kind)
         return resource_version
 

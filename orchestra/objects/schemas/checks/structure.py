@@ -22,11 +22,10 @@ from orchestra.objects.schemas.embedded import RESOURCE_META_FIELDS
 from orchestra.objects.schemas.nodes import Props
 from orchestra.objects.schemas.paths import property_path
 from orchestra.objects.schemas.work_limit import ValidationBudget
-from orchestra.objects.validation.field_checks import with_paths
 from orchestra.objects.validation.violations import FieldErrors
 
-# The keywords that are forbidden in an alternative, each with the X of its error "must be X to be
-# structural".
+# The keywords that are forbidden in an alternative. Each value completes an error message, as in "must be
+# empty to be structural".
 _FORBIDDEN_IN_ALTERNATIVES: Final = {
     "type": "empty",
     "description": "empty",
@@ -58,7 +57,9 @@ _FORBIDDEN_AT_ROOT_WITH_STATUS: Final = (
     "x-kubernetes-map-type",
 )
 _INT_OR_STRING: Final = [Props(type="integer"), Props(type="string")]
+# The estimated work: for each subschema, for each enum value or CEL rule, and for the schema's encoded size.
 _STEPS_PER_SCHEMA: Final = 20
+_STEPS_PER_ENUM_VALUE_OR_RULE: Final = 8
 _BYTES_PER_STEP: Final = 20
 
 
@@ -132,7 +133,8 @@ class _StructureChecker:
         """Checks the schema of a field, and its subschemas.
 
         where: the end of the error message for a missing type, such as "at the root".
-        in_resource_meta: the field is, or is inside, the apiVersion, kind or metadata of a resource.
+        in_resource_meta: the field is, or is inside, the apiVersion, kind or metadata of the root or of an
+            embedded resource.
         no_default_reason: if the field must not have a default, the end of the error message for that.
         """
         errors = self._errors
@@ -214,9 +216,8 @@ class _StructureChecker:
             self._errors.forbidden(path, TOO_DEEP)
             return None
         keywords = _keywords(schema)
-        # Each enum value and each CEL rule costs 8 further steps.
-        listed = len(keywords.get("enum", ())) + len(keywords.get("x-kubernetes-validations", ()))
-        self._budget.spend(_STEPS_PER_SCHEMA + 8 * listed)
+        values_and_rules = len(keywords.get("enum", ())) + len(keywords.get("x-kubernetes-validations", ()))
+        self._budget.spend(_STEPS_PER_SCHEMA + _STEPS_PER_ENUM_VALUE_OR_RULE * values_and_rules)
         # This rejects unsupported keywords, and checks the values of the others.
         for keyword, value in keywords.items():
             check_keyword(self._errors, schema, path, keyword, value)
@@ -256,7 +257,8 @@ def _alternatives(
             without_any_of.CopyFrom(items[0])
             without_any_of.ClearField("anyOf")
             items[0] = without_any_of
-        yield from with_paths(f"{path}.{keyword}", items)
+        for index, item in enumerate(items):
+            yield f"{path}.{keyword}[{index}]", item
     if "not" in keywords:
         yield f"{path}.not", keywords["not"]
 
@@ -277,6 +279,7 @@ def _check_type_declared(
                 errors.invalid(
                     f"{path}.{keyword}", True, "must be false if x-kubernetes-int-or-string is true"
                 )
+    # `items` holds either one schema, or a list of them (`jSONSchemas`).
     if schema.type == "array" and not (schema.items.HasField("schema") or schema.items.jSONSchemas):
         errors.required(f"{path}.items", "must be specified")
 

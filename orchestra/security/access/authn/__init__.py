@@ -4,7 +4,7 @@
 call impersonates. `local_callers.py` recognizes callers on the API server's own machine that need no
 credentials: root, and the Unix user that the API server runs as.
 
-Unlike Kubernetes, Orchestra records the credentials of users and nodes in the cluster's key-value store.
-`credential_cache.py` caches these records. `credentials.py` issues and revokes credentials, and
+Unlike Kubernetes, Orchestra keeps a record of each credential of a user or node in the cluster's key-value
+store. `credential_cache.py` caches these records. `credentials.py` issues and revokes credentials, and
 `browser_sessions.py` does so for logins to Orchestra's web dashboard.
 """
