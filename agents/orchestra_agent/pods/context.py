@@ -70,14 +70,14 @@ def _no_services(namespace: str) -> Iterable[core.Service]:
 
 @dataclass(slots=True)
 class WorkerContext:
-    """The objects and callbacks that all pod workers of an agent share. The default callbacks do nothing."""
+    """The objects and callbacks that all pod workers of an agent share."""
 
     # Replaced when the agent reloads its configuration.
     settings: AgentSettings
     runtime: Runtime
     # The node's name, address and allocatable resources.
     node: NodeFacts
-    # The node's ports that pods use.
+    # Tracks which of the node's ports are taken by pods, for example as hostPorts.
     ports: PortReservations
     reporter: Reporter
     clock: Clock
@@ -103,8 +103,8 @@ class WorkerContext:
     tokens: NodeTokens = field(default_factory=NodeTokens)
     # Connects pods to the pod network.
     network: PodLinks = field(default_factory=PodLinks)
-    # On a node without a pod network, pods share the host's network and cannot reach cluster IPs. The agent
-    # proxies Services for them at loopback addresses instead. This returns those addresses for a Service.
+    # Orchestra can run without a pod network. Pods then use the node's network and cannot reach cluster IPs,
+    # so the agent proxies Services at loopback addresses. This returns those addresses for a Service.
     loopback_addresses: LoopbackLookup = no_loopback_addresses
     # Writes the names of Services into the /etc/hosts of a pod that cannot reach cluster IPs.
     write_service_names: Callable[[core.Pod], Awaitable[None]] = _do_nothing
@@ -130,8 +130,8 @@ class WorkerContext:
         """Why containers here run on the node's files instead of their images, or "" if they use images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
-        # Without Linux namespaces, a node cannot run ordinary container images. The message says that it runs
-        # only plain folders of files that users have uploaded with `orchestra push`.
+        # Without Linux namespaces, a node cannot run container images. The message says that it runs only
+        # folders that users have uploaded with `orchestra push` in place of an image.
         return "" if self.runtime.isolation == NAMESPACES else ONLY_PUSHED_FOLDERS_MESSAGE
 
     def record(self, pod: core.Pod, event_type: str, reason: str, message: str) -> None:

@@ -1,7 +1,7 @@
 """Decides whether a node that is short of memory, disk space or process IDs admits a new pod.
 
 The scheduler avoids such a node, but a DaemonSet's pods and pods with `nodeName` still arrive, and could be
-evicted soon after they start. The task that runs a pod (`worker.py`) calls this before it starts anything.
+evicted soon after they start. So the node agent calls this (in `worker.py`) before it starts a pod.
 
 Source: Kubernetes' pkg/kubelet/eviction/eviction_manager.go (Admit).
 """

@@ -36,7 +36,8 @@ def _patterns_except(folder: str, *names: str) -> list[str]:
 def default_profile(agent: str, *, has_abi: bool) -> str:
     """Returns the text of the profile.
 
-    `agent` is the name of the agent's own profile, from which containers must accept signals.
+    `agent` is the name of the agent's own profile, from which containers must accept signals. `has_abi` is
+    whether the node has the file `_ABI`.
     """
     # In /proc and /sys, a container may write only to /proc/PID, /proc/sys/kernel/shm* and its cgroups.
     read_only = (

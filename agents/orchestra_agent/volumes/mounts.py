@@ -43,11 +43,11 @@ def hidden_volume_warnings(
     The user expects the files there to persist, but they would be lost with the container. The VOLUME hides
     nothing if the persistent volume already has files at that path.
     """
-    claims = {volume.name for volume in pod.spec.volumes if is_persistent(volume)}
+    persistent = {volume.name for volume in pod.spec.volumes if is_persistent(volume)}
     mounts = {Path("/", mount.mountPath): mount for mount in container.volumeMounts}
     for path in (Path("/", each) for each in image_volumes):
         nearest = next((each for each in (path, *path.parents) if each in mounts), path)
-        if nearest != path and mounts[nearest].name in claims and not mounts[nearest].readOnly:
+        if nearest != path and mounts[nearest].name in persistent and not mounts[nearest].readOnly:
             yield (
                 f'the image\'s VOLUME {path} covers that part of the volume "{mounts[nearest].name}", unless '
                 f"it has files there already. What is written there ends with the container: to keep it, "
@@ -66,8 +66,8 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if source.HasField("hostPath"):
         # If the node keeps its pod logs outside /var/log, a hostPath such as /var/log/pods is replaced by the
         # real log folder, so that log shippers still work. Any other hostPath is returned unchanged.
-        pod_logs_symlink = directory.logs
-        return resolve_host_path(pod_logs_symlink, Path(source.hostPath.path))
+        # The real folder is found through `directory.logs`, which is then a symlink to this pod's logs.
+        return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         # The pod's directory has a symlink to each volume that outlives the pod.
         return directory.link(volume.name).readlink()
@@ -134,7 +134,8 @@ def mounts_of(
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,
                 is_bidirectional=mount.mountPropagation == "Bidirectional",
-                # Whether `read_only` also applies to the mounts below the source.
+                # Whether `read_only` also applies to the mounts below the source. In a container without an
+                # image it always does.
                 is_recursive=not in_image or mount.recursiveReadOnly in ("Enabled", "IfPossible"),
                 options=tuple(mount.bindMountOptions),
             )

@@ -126,8 +126,8 @@ def _parse_edited(body: str, obj: ApiObject, file_name: str) -> tuple[ManifestOb
         return None, errors_found
     if len(result.objects) != 1:
         return None, [f"there must be exactly one object, found {len(result.objects)}"]
-    # `found.data` is always the parsed JSON. `found.obj` is a protobuf message for a built-in kind, and
-    # otherwise a dictionary. `custom_object` wraps that dictionary, so that `edited.metadata` works for both.
+    # `found.data` is the manifest as a dictionary. `found.obj` is a protobuf message for a built-in kind, and
+    # otherwise a dictionary too. `custom_object` wraps the latter, so that `edited.metadata` works for both.
     found = result.objects[0]
     edited = (
         custom_object(kind, found.obj)
@@ -159,7 +159,7 @@ def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
     return three_way(type(edited), original=shown, modified=to_json(edited), current=shown)
 
 
-async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject, folder: Path) -> None:
+async def _edit_object(session: Session, printer: ChangePrinter, obj: ApiObject, folder: Path) -> None:
     """Lets the user edit one object in a file in `folder`, until the edit is accepted or cancelled."""
     kind = kind_of(obj)
     shown: dict[str, Any] = manifest(obj, managed_fields=session.options.show_managed_fields)
@@ -219,7 +219,7 @@ async def _edit_object(session: Session, changes: ChangePrinter, obj: ApiObject,
                 else format_error(error)
             )
             continue
-        changes.report(patched, "edited")
+        printer.report(patched, "edited")
         return
 
 
@@ -233,16 +233,16 @@ def _save_copy(path: Path) -> Path:
 
 async def _edit(session: Session) -> int:
     # Prints a line for each object that is edited.
-    changes = ChangePrinter(session)
+    printer = ChangePrinter(session)
     if not session.arguments and not session.options.filename:
         raise UsageError("must specify the resource to edit: TYPE NAME, TYPE/NAME or -f FILE")
     # Fetches the objects that the command line names.
     found = await find(session, custom=True)
     with tempfile.TemporaryDirectory(prefix="orchestra-edit-") as folder:
         for obj in found.objects:
-            await _edit_object(session, changes, obj, Path(folder))
+            await _edit_object(session, printer, obj, Path(folder))
     # Prints the edited objects if -o asks for them.
-    changes.finish()
+    printer.finish()
     # Fails if some of the requested objects could not be fetched.
     found.raise_failures()
     return 0

@@ -39,8 +39,8 @@ log = get_logger("rebalancer")
 _CAUSE: Final = replace(EVICTION_API_CAUSE, message="another node suits the pod better")
 # Planning yields to the event loop after this time.
 _SLICE_NS: Final = 2_000_000
-# A replacement that is not ready holds up all moves for at most this long. A workload is also left alone for
-# this long after a move that did not help.
+# The longest time that the next move waits for the last move's replacement pod to become ready. It is also
+# how long a workload's pods are not moved after a replacement failed to become ready on an expected node.
 _COOLDOWN_NS: Final = 3600 * NS_PER_SECOND
 # While rebalancing is turned off, the setting is read again at this interval.
 _DISABLED_POLL_SECONDS: Final = 10.0
@@ -49,7 +49,7 @@ _DISABLED_POLL_SECONDS: Final = 10.0
 class Rebalancer:
     """Carries out the moves that `algorithm/rebalancing.py` finds, one at a time.
 
-    `interval_seconds` returns the present setting of the time between moves. 0 turns moves off.
+    `interval_seconds` returns the configured time between moves, which can change. 0 turns moves off.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class Rebalancer:
         self._pods = informers.of(POD)
         # The move whose outcome has not been checked yet, and the monotonic time in ns when it began.
         self._last_move: tuple[Move, int] | None = None
-        # By the uid of a workload whose move did not help: until when the workload is left alone.
+        # By the uid of a workload whose move did not help: the monotonic time when its pods may move again.
         self._cooldown_until_ns: dict[str, int] = {}
         # The nodes that have been ready throughout the current interval. Pods are moved only to these.
         self._steady: set[str] = set()
@@ -111,8 +111,8 @@ class Rebalancer:
         if self._last_move is not None:
             move, began_ns = self._last_move
             workload = self._workload(move)
-            # A workload is settled when it has exactly the desired number of pods, and all are ready. Pods
-            # that are being deleted count toward that number, and finished ones do not.
+            # A workload is settled when it has exactly the desired number of pods, all ready and none being
+            # deleted. Finished pods are ignored.
             if workload and not workload.is_settled and now_ns - began_ns < _COOLDOWN_NS:
                 return False
             # A move has helped if the replacement is ready on one of the nodes that the plan expected.

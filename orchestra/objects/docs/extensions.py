@@ -2,6 +2,7 @@
 
 `orchestra explain` and the OpenAPI documents show these texts. Each table has the form
 {protobuf message name: {field name: text}}. The field name "" describes the message itself.
+The "masters" are Orchestra's control plane servers.
 """
 
 DEFINITION_DOCS = {

@@ -147,9 +147,8 @@ class Registry:
             self._by_plural[group, kind.plural] = self._by_kind[group, kind.kind] = kind
         for form in forms:
             self._by_group.setdefault(form.group, {})[form] = None
-            self._by_path[form.group, form.version, form.plural] = self._by_type[
-                form.api_version, form.kind
-            ] = form
+            self._by_path[form.group, form.version, form.plural] = form
+            self._by_type[form.api_version, form.kind] = form
 
     def _remove_from_indexes(self, kind: Kind) -> None:
         forms = self._forms[kind]
@@ -170,6 +169,7 @@ class Registry:
 
 
 def _groups(kind: Kind, forms: Sequence[Resource]) -> list[str]:
+    """Returns the API groups of a kind. Event, for example, is in the core group and in events.k8s.io."""
     return sorted({kind.group, *(form.group for form in forms)})
 
 

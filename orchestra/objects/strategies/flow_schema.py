@@ -37,7 +37,7 @@ _SUBJECT_FIELDS = {"Group": "group", "ServiceAccount": "serviceAccount", "User":
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The strategy for FlowSchemas."""
 
-    # A write of the `status` subresource through Kubernetes' REST API changes no field of `metadata`.
+    # Under Kubernetes' rules, a write of the `status` subresource changes no field of `metadata`.
     metadata_writable_via_status = ()
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS
@@ -112,8 +112,8 @@ def _validate_rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubject
             errors, f"{item_path}.namespaces", resource_rule.namespaces, what="namespaces", detail=detail
         ):
             for name_path, name in with_paths(f"{item_path}.namespaces", resource_rule.namespaces):
-                # Kubernetes reports this error at the path `namespace`, not `namespaces[i]`. Clients of the
-                # Kubernetes-compatible API get that path too.
+                # Kubernetes reports this error at the path `namespace`, so REST clients get that path. The
+                # `orchestra` command gets `namespaces[i]`, with which it finds the line in the manifest.
                 errors.with_kubernetes_path(name_path, f"{item_path}.namespace").check(
                     name_path, name, names.dns_label
                 )

@@ -5,9 +5,9 @@ the leader runs a lessor. It sleeps until a lease runs out, and then proposes th
 
 Deadlines exist only in the leader's memory. A new leader starts each lease's countdown from the
 `remaining_seconds` in the lease's replicated record. A "checkpoint" is a log entry that sets this field, so
-that a restart or failover does not extend a long lease by much. There is no timer for checkpoints, which
-would make an idle store write. Instead the leader checks all leases after any one has expired, and when it
-shuts down. Renewing a checkpointed lease writes another checkpoint, with the full time to live.
+that a restart or failover does not extend a long lease by much. The leader writes checkpoints only after some
+lease has expired, and when it shuts down. It uses no timer for them, so that an idle store writes nothing.
+Renewing a checkpointed lease writes another checkpoint, with the full time to live.
 """
 
 import asyncio
@@ -84,8 +84,8 @@ class Lessor:
         # A deadline only moves later, so `run` need not wake.
         self._deadlines.renew(lease, record.ttl_seconds, self._clock.monotonic_ns())
         if record.remaining_seconds < record.ttl_seconds or lease in self._checkpointing:
-            # A checkpoint has, or soon will have, less time than this renewal gives: replace it, so that the
-            # next leader does not end the lease early.
+            # A checkpoint has lowered the record's remaining time, or is about to. Restore the full time to
+            # live, so that the next leader does not end the lease early.
             await self._propose(encode(LeaseCheckpoint(((lease, record.ttl_seconds),))))
             # Earlier checkpoints are before this one in the log, or were dropped.
             self._checkpointing.discard(lease)
@@ -132,7 +132,7 @@ class Lessor:
                 self._deadlines.forget(lease)
 
     async def checkpoint(self) -> None:
-        """Writes the remaining time of leases whose record is off by CHECKPOINT_SECONDS or more."""
+        """Writes the remaining time of each lease whose record overstates it (see CHECKPOINT_SECONDS)."""
         leases = self._deadlines.leases()
         for start in range(0, len(leases), BATCH_LEASES):
             # Computed for each batch, because leases may be renewed while the previous batch is written.

@@ -20,7 +20,7 @@ log = get_logger("agent.dns")
 # `read` yields to the event loop after this long, so that a flood of queries cannot starve the node agent's
 # other tasks. Meanwhile the kernel drops the queries that do not fit the socket's receive buffer.
 _TIME_SLICE_S: Final = 0.001
-_RECEIVE_BYTES: Final = 1 << 20
+_RECEIVE_BUFFER_BYTES: Final = 1 << 20
 
 # A client's (host, port), followed for IPv6 by the flow info and the scope id.
 _SocketAddress = tuple[str, int] | tuple[str, int, int, int]
@@ -40,7 +40,7 @@ class UdpServer:
         respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]],
     ) -> None:
         udp.setblocking(False)
-        udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
+        udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
         self._udp = udp
         self._replies = replies
         self._respond = respond

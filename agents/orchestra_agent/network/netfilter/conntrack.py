@@ -134,9 +134,9 @@ def delete(kernel: Netlink, flow: ConntrackEntry) -> None:
 def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> None:
     """Deletes each UDP flow that goes to one of these frontends, but not to one of its current endpoints.
 
-    A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
-    The decorator runs this in the network namespace that has the pods' routes and NAT rules. That is the
-    machine's own namespace, unless the agent runs without root.
+    A UDP flow is never closed, so a client that keeps sending would otherwise stay with a removed endpoint.
+    The decorator runs this in the network namespace that has the pods' routes and NAT rules: the machine's
+    own if the agent runs as root, and otherwise a separate one.
     """
     ports = {frontend.port for frontend in endpoints}
     only_udp = _dump_filter(socket.IPPROTO_UDP)

@@ -1,4 +1,4 @@
-"""Lists the node's programs, libraries and their configuration files, which a restricted container may see.
+"""An allowlist of the node's programs, libraries and configuration files, for containers without an image.
 
 Unlike Kubernetes, Orchestra can run a container without an image, on the node's own files.
 `container_spec.py` restricts such a container to the paths listed here if its pod's namespace enforces the

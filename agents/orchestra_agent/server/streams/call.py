@@ -16,7 +16,7 @@ from orchestra_agent.server.streams.descriptors import AsyncFile
 class StreamCall:
     """Lets several tasks send on one call, one message at a time, and receives the client's messages.
 
-    Only `close` cancels the receiving task, because cancelling a `Call.read` ends the call for senders too.
+    Only `close` cancels the receiving task, because cancelling a `Call.read` cancels the whole gRPC call.
     """
 
     def __init__(self, call: Call) -> None:

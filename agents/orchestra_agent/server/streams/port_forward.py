@@ -54,7 +54,7 @@ async def _relay(call: StreamCall, connection: socket.socket) -> None:
                     connection.shutdown(socket.SHUT_WR)
                     client_ended.set()
             except OSError:
-                # The pod has stopped reading. Its output still goes to the client.
+                # The server has stopped reading. Its output still goes to the client.
                 client_ended.set()
 
         await call.send(opened=True)
@@ -69,15 +69,16 @@ async def _relay(call: StreamCall, connection: socket.socket) -> None:
 async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest) -> socket.socket:
     """Connects to a container port of a pod, from inside the pod's network namespace.
 
-    If the pod shares the node's network, its container may listen on a port that the node has chosen, instead
-    of the declared containerPort.
+    Orchestra can also run on nodes where pods get no network namespace of their own. There a container may
+    listen on a port that the node has chosen, instead of the declared containerPort.
     """
     # The pod's attachment to the network. Its `addresses` are the pod's IP addresses, the primary one first,
     # and its `call_in_namespace` calls a function in the pod's network namespace.
     network = worker.network
     port = port_request.port
     address = network.addresses[0]
-    # `network.ports` has the declared ports of each container.
+    # `network.ports` has the declared ports of each container. In each, `host` and `host_port` are not
+    # Kubernetes' hostIP and hostPort, but where the container really listens. `host` may be "".
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     listening_ip = (declared[0].host or address) if declared else address
     listening_port = declared[0].host_port if declared else port

@@ -53,10 +53,11 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
     # After the cluster is restored from a backup, the master's PersistentVolume object may be older than the
-    # one that this node has saved. The master may even list a volume whose data this node has since erased.
+    # one that this node has saved.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
-    # A volume is "held" while no pod may start with it, as when Orchestra moves its data to another node.
+    # A volume is "held" while it is being erased or, for example, while its data moves to another node.
+    # `why_erased` is not "" if the master still lists the volume although this node has erased its data.
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
     # An "unlisted" user is a pod that was deleted from the API, but whose processes may still be running.
@@ -69,7 +70,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     if volumes.is_provisioned(volume):
         if volumes.node_of(volume) != node:
             raise VolumeFailure(f"the data of {title} is on node {volumes.node_of(volume)}")
-        # The annotation is set once this node has created the volume's folder.
+        # The annotation PROVIDED is set once this node has reported that it created the volume's folder.
         if volumes.PROVIDED not in volume.metadata.annotations:
             # `failures` has the errors that keep this node from creating or erasing a volume's folder.
             why = catalog.failures.get(volume.metadata.name, "")
@@ -104,17 +105,17 @@ class PersistentVolumes:
         pod = self._pod
         # This method is called again on a retry. A volume that this pod had to itself at the previous call
         # stays out of `_shared`, even if another pod has started to use it since.
-        used_first = {volume.metadata.name for volume in self._bound.values()} - self._shared
+        used_alone = {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
         }
         names = {volume.metadata.name for volume in self._bound.values()}
         self._catalog.use(pod.metadata.uid, names)
-        self._shared = {name for name in names - used_first if len(self._catalog.users(name)) > 1}
+        self._shared = {name for name in names - used_alone if len(self._catalog.users(name)) > 1}
 
     def resume(self) -> None:
         """Registers the pod as a user of the volumes that were set up before the agent restarted."""
-        # `provide` has created a subfolder of `used` for each of these volumes, named after the volume.
+        # `provide` has recorded the name of each PersistentVolume as an empty subfolder of `directory.used`.
         with contextlib.suppress(FileNotFoundError):
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 

@@ -41,9 +41,9 @@ def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
 class V2JsonWriter:
     """Writes the OpenAPI v2 document, which covers all groups, in parts that can be cached separately.
 
-    A part is a run of entries in the document's "paths" object or in its "definitions" object. In each of
-    the two objects, the built-in kinds share the first part, and each custom kind or aggregated API has one
-    of its own. A part that is not the first (`is_first` is False) begins with a comma.
+    A part is a group of consecutive entries in the document's "paths" object or in its "definitions" object.
+    In each of the two objects, the built-in kinds share the first part, and each custom kind or aggregated
+    API has one of its own. A part that is not the first (`is_first` is False) begins with a comma.
     """
 
     def definitions(self) -> Definitions:
@@ -51,12 +51,12 @@ class V2JsonWriter:
         return Definitions(major=2)
 
     def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
-        """Yields a part with paths."""
+        """Yields the bytes of one part of the "paths" object."""
         yield b"" if is_first else b","
         yield from _members(members)
 
     def encode_definitions(self, members: Members, is_first: bool) -> Iterator[bytes]:
-        """Yields a part with definitions."""
+        """Yields the bytes of one part of the "definitions" object."""
         return self.encode_paths(members, is_first)
 
     def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:

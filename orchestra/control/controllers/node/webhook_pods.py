@@ -1,4 +1,4 @@
-"""Finds the pods that serve an admission webhook which has to admit these same pods.
+"""Finds the pods that serve an admission webhook which also intercepts the creation of these pods.
 
 If such a webhook fails closed and all its pods are deleted, no replacement can ever be created. So, unlike in
 Kubernetes, the taint eviction controller does not evict them from a lost (unreachable) node, unless another
@@ -29,10 +29,9 @@ async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.
     """
     pod_resource = Resource(POD)
     reference = hook.spec.clientConfig.service
-    # `matches_form` compares a rule's API groups, versions and scope with those of pods. `matches_operation`
-    # compares its operations and resources, and the "" means no subresource.
+    # `matches_form` checks only that a rule's API groups, versions and scope include those of pods.
     is_for_pods = any(
-        rule.matches_form(pod_resource) and rule.matches_operation("CREATE", POD.plural, "")
+        rule.matches_form(pod_resource) and rule.matches_operation("CREATE", POD.plural, subresource="")
         for rule in hook.rules
     )
     if hook.fails_open or not reference.name or not is_for_pods:
@@ -61,8 +60,8 @@ async def irreplaceable_pod_uids(
 ) -> set[str]:
     """Returns the uids of those `pods` whose replacements their own webhook would block, because it is down.
 
-    `pods` are about to be evicted from a lost node. `cut_off_nodes` are the names of lost nodes whose pods
-    count as not ready, even if the pods' stored statuses still say that they are.
+    `pods` are about to be evicted from a lost node. `cut_off_nodes` has the names of those lost nodes whose
+    pods were already taken out of all Services. These pods count as not ready, whatever their statuses say.
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()

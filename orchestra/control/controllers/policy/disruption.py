@@ -57,6 +57,7 @@ class BudgetsReconciler:
             owners.subscribe(self._owner_changed)
         # Custom objects can own pods too, so subscribe to all custom kinds, including those defined later.
         context.informers.subscribe_all(lambda kind: not kind.is_built_in, self._owner_changed)
+        # The controller's workers start once these informers are synced.
         self.informers: tuple[Informer, ...] = (self._budgets, self._pods, *self._owners.values())
 
     def all_keys(self) -> list[Key]:

@@ -2,9 +2,9 @@
 
 `edge/loader.py` calls `run` on the leader (the master that runs the controllers).
 
-`_RequesterWatcher` keeps an index of the Ingresses and Gateways and of the certificates that they request.
-`CertificateIssuer` reconciles the requested Secrets, and `CertificateStatusReconciler` reports the status of
-each certificate on the objects that request it.
+`_RequesterWatcher` fills a `RequesterIndex`, which records the certificates that each Ingress and Gateway
+requests. `CertificateIssuer` reconciles the Secrets that hold these certificates, and
+`CertificateStatusReconciler` reports the status of each certificate on the objects that request it.
 
 A `Supervisor` runs named tasks until its block ends, and restarts a task that crashes, after a back-off.
 """
@@ -76,7 +76,7 @@ async def _run_controllers(edge: Edge) -> None:
         # The last two arguments connect to an ACME server, and resolve a host name in DNS.
         issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
         status = CertificateStatusReconciler(context, requesters, issuer.statuses)
-        # These callbacks let the index queue a Secret for the issuer, or an Ingress or Gateway for `status`.
+        # When a request changes, the index queues its Secret in `issuer`, and its object in `status`.
         requesters.secret_changed = issuer.enqueue
         # A user ends the back-off after a failed issuance by changing an annotation of the requesting object.
         requesters.retry_requested = issuer.retry
@@ -130,7 +130,7 @@ class _RequesterWatcher:
         tasks.start("follower", self._run)
 
     def _object_changed(self, kind: str, old: ApiObject, new: ApiObject | None) -> None:
-        """Queues a changed object. A changed class queues all Ingresses, or all Gateways."""
+        """Queues the changed object. An IngressClass queues all Ingresses, a GatewayClass all Gateways."""
         member_kind = kind.removesuffix("Class")
         if kind == member_kind:
             changed = [old if new is None else new]
@@ -151,6 +151,7 @@ class _RequesterWatcher:
             ref = next(iter(self._changed))
             del self._changed[ref]
             obj = self._caches[ref.kind].get(ref.namespace, ref.name)
+            # If a host name was added to an existing object, this is recorded as the start of its use.
             now = self._context.clock.wall_ns() // NS_PER_SECOND
             self._requesters.put(
                 ref, None if obj is None else Requester(obj, self._desired_certificates(ref, obj)), now

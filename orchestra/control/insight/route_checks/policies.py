@@ -53,7 +53,10 @@ class ProxyPolicies:
         self._selections: dict[str, PolicySelections] = {}
 
     async def check(self, pod: core.Pod, address: str, port: int) -> Observation | None:
-        """Returns a finding for the user if the policies block the proxy from a pod's TCP port, or None."""
+        """Returns a finding for the user if the policies block the proxy from a pod's TCP port, or None.
+
+        `address` is the pod's IP address. It only selects between IPv4 and IPv6.
+        """
         namespace = pod.metadata.namespace
         names = sorted((await self._selections_of(namespace)).policy_names(pod))
         # `own_addresses` is empty if the pod has finished, or uses its node's address.
@@ -66,7 +69,7 @@ class ProxyPolicies:
         isolating = []
         # NetworkPolicies are additive, so they can be evaluated one at a time.
         for name in names:
-            # Lets other tasks run if this event loop iteration has used up its time for API responses.
+            # API responses have a time budget in each event loop iteration. This pauses if it is spent.
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue
@@ -111,7 +114,7 @@ class ProxyPolicies:
         for name in proxy_nodes:
             node = self._informers.find(kinds.NODE, namespace="", name=name)
             if node is not None and node.spec.podCIDRs:
-                # This yields the node's proxy first.
+                # The iterator yields the endpoint of the node's proxy, and then that of its DNS server.
                 return next(proxy_and_dns_endpoints(node), PROXY_ENDPOINT)
         # This endpoint has the proxy's namespace and labels, but no IP address for an ipBlock to match.
         return PROXY_ENDPOINT

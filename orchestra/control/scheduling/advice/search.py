@@ -58,7 +58,7 @@ ADVICE_MAX: Final = 3
 # The search ends when the estimated work of its simulations exceeds this. `_try_changes` has the estimate.
 WORK_MAX: Final = 400_000
 _COMBINATIONS_PER_NODE: Final = 4
-# Without a measured peak usage, the advice leaves a pod at least this fraction of what it requests now.
+# If a pod's peak usage is unknown, its request is not lowered below this fraction of the current request.
 _SHARE_MIN: Final = 0.1
 _SCALABLE_KINDS: Final = (DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET)
 
@@ -88,7 +88,7 @@ class AdviceSearch:
         self._usages = usages
         self._pod = outcome.stuck
         # The number of pods that get a node without any change.
-        self._placed = outcome.placed
+        self._placed_count = outcome.placed
         self._work = 0
 
     @property
@@ -150,7 +150,7 @@ class AdviceSearch:
             # Place only the pods that come before the stuck pod, so that the model is as that pod saw it.
             simulate(self._model, self._subject, until=self._pod)
             # The shape holds the properties of the pod that matter for scheduling.
-            shape, _ = self._model.shape(self._pod)
+            shape, _volume_problem = self._model.shape(self._pod)
             proposer = ChangeProposer(self._model, self._subject, self._pod, shape, self._usages)
             for node, reasons in nearest.items():
                 # The alternatives for each reason. A string means lowering the request of that resource.
@@ -195,7 +195,8 @@ class AdviceSearch:
             work_per_pod = len(model.nodes) if claim_names(self._pod) else 5
             self._work += len(model.nodes) + work_per_pod * len(subject.waiting)
             outcome = simulate(model, subject)
-        return Advice(changes, outcome) if outcome.stuck is None or outcome.placed > self._placed else None
+        has_helped = outcome.stuck is None or outcome.placed > self._placed_count
+        return Advice(changes, outcome) if has_helped else None
 
     def _try_lower_requests(self, others: Sequence[ProposedChange], scarce: Sequence[str]) -> Advice | None:
         """Tries the changes `others` together with lower requests of the `scarce` resources.
@@ -240,7 +241,7 @@ class AdviceSearch:
         # usage.
         floor = use.amount if use else 0
         if use is None or not use.is_peak:
-            # The fraction applies to the effective request of the whole pod.
+            # `pod_amounts` returns the requests of the whole pod, as the scheduler counts them.
             floor = max(floor, int(pod_amounts(spec)[resource] * _SHARE_MIN))
         caps = range(step, max(requested.values()), step)
         first = bisect_left(
@@ -255,12 +256,13 @@ class AdviceSearch:
         names = [
             "the pod" if name == WHOLE_POD else name for name, amount in requested.items() if amount > cap
         ]
-        # Say whose request it is, unless the pod has one container and no pod-level request (WHOLE_POD).
-        whose = f" of {abbreviated_list(names)}" if len(requested) > 2 or requested[WHOLE_POD] else ""
+        # Say whose request it is, unless the pod has one container and no pod-level request.
+        container_count = len(requested.keys() - {WHOLE_POD})
+        whose = f" of {abbreviated_list(names)}" if container_count > 1 or requested[WHOLE_POD] else ""
         largest = max(requested.values())
         use = measured_usage(resource, (*self._subject.placed, *self._subject.outdated), self._usages)
-        # The impacts are ordered SMALL < SETTING < LARGE. Lowering a request is safe if the peak usage is
-        # known. Without that, it is riskier, and most of all if less than half of the request remains.
+        # Lowering a request is safe if the peak usage is known. Otherwise it counts as much as changing any
+        # setting that the user chose (SETTING), or more (LARGE) if less than half of the request remains.
         if use and use.is_peak:
             impact = ChangeImpact.SMALL
         elif 2 * cap >= largest:
@@ -291,7 +293,7 @@ class AdviceSearch:
     def _scale_down(self) -> Iterator[ProposedChange]:
         subject = self._subject
         source = self._subject.source
-        count = self._placed
+        count = self._placed_count
         if (
             kind_of(source) in _SCALABLE_KINDS
             and count
@@ -314,7 +316,7 @@ class AdviceSearch:
             return None
         template_node = self._model.nodes[like]
         allocatable = amounts_of(template_node.status.allocatable)
-        # These are the pod's effective requests that exceed what the existing node has.
+        # The pod's requests that exceed the allocatable resources of the existing node.
         enlarged = {
             name: amount
             for name, amount in pod_amounts(self._pod.spec).items()
@@ -342,7 +344,7 @@ class AdviceSearch:
                 model.set_node(node)
 
         # At most, each pod that could not be placed needs a new node of its own.
-        count_max = self._subject.replicas - self._placed
+        count_max = self._subject.replicas - self._placed_count
 
         def attempt(fewer: int) -> Advice | None:
             count = count_max - fewer

@@ -74,7 +74,7 @@ async def python_for(platform: HostPlatform, version: str, workspace: BuildWorks
 
 
 async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: BuildWorkspace) -> None:
-    """Downloads the conda packages into `folder`/packages. The module `conda` does that in a subprocess."""
+    """Downloads the conda packages into `folder`/packages, by running `conda.py` in a subprocess."""
     arguments = [
         channel,
         _SUBDIRS[platform.arch],
@@ -91,8 +91,7 @@ async def _fetch(channel: str, platform: HostPlatform, folder: Path, workspace: 
     if failure:
         raise OrchestraError(
             f"cannot download {platform}: install Python {format_version(OLDEST_PYTHON)} or newer "
-            f"on the "
-            f"host, or name a mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
+            f"on the host, or name a mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
         )
 
 

@@ -44,7 +44,7 @@ def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -
     # `tally.failed` and `tally.succeeded` already count these pods.
     for ending in tally.new_endings:
         if ending.verdict is PodVerdict.FAIL_JOB:
-            # The pod matches a podFailurePolicy rule with the action FailJob. `matched_rule` is a message.
+            # The pod matches a podFailurePolicy rule with the action FailJob. `matched_rule` describes it.
             return "PodFailurePolicy", ending.matched_rule
     # With restartPolicy OnFailure, the failures of containers in running pods also count against the limit.
     if max(tally.failed, sum(map(container_failure_count, active))) > spec.backoffLimit:

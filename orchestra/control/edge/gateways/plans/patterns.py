@@ -41,7 +41,7 @@ def compile_ahead(route: custom.CustomObject) -> None:
     with suppress(_TooManyInstructions):
         for pattern in _patterns(content_of(route).get("spec")):
             with suppress(PatternError):
-                # This passes the pattern's size to `count_instructions`, and lets its exception propagate.
+                # This passes the pattern's size to `count_instructions`, which may raise.
                 compile_pattern(pattern, count_instructions)
 
 
