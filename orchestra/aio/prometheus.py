@@ -46,7 +46,7 @@ class Metrics:
     def histogram(
         self, name: str, help_: str, bounds: Sequence[float], counts: Sequence[int], total: float
     ) -> None:
-        """Adds a histogram with the upper bucket `bounds`, whose observations add up to `total`.
+        """Adds a histogram with the upper bucket `bounds`. `total` is the sum of the observed values.
 
         `counts` is not cumulative. It has one count for each bucket, and a last one for values above all
         bounds.

@@ -64,6 +64,7 @@ class Endpoint:
         self.channel = open_channel(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
+        # `Credentials` is a named tuple, whose fields (token, certificate and so on) are empty by default.
         has_credentials = any(credentials)
         # A function that returns the gRPC metadata (headers) to send with each call, if there is any.
         self.metadata: Callable[[], Metadata] | None = credentials.metadata if has_credentials else None
@@ -71,7 +72,7 @@ class Endpoint:
             # A master that cannot serve a call yet normally lets it wait. With the header HAS_OTHER_MASTERS,
             # it returns an error at once, so that the client can try another master.
             self.metadata = lambda: (*credentials.metadata(), HAS_OTHER_MASTERS)
-        # The status code of the liveness probe that is in flight, if any.
+        # While a liveness probe is in flight, the future of its gRPC status code.
         self._probe: asyncio.Future[Code] | None = None
         services = api.DESCRIPTOR.services_by_name
         self.objects: ObjectsAsyncStub = stub(self.channel, services["Objects"], self.metadata)
@@ -105,7 +106,7 @@ class Endpoint:
         await self.channel.close()
 
     def probe_liveness(self, silent: "Callable[[Endpoint], None]") -> None:
-        """Sends a cheap call to the master. If it times out, calls the callback `silent(self)`."""
+        """Sends a cheap call to the master. If the master does not answer in time, calls `silent(self)`."""
         if self._probe is None:
             call: Any = self.cluster.Version(api.VersionRequest(), timeout=PROBE_TIMEOUT_SECONDS)
             self._probe = asyncio.ensure_future(call.code())
@@ -252,8 +253,8 @@ class Connection:
         self._connect_problem = ""
         addresses = [*self._addresses[self._address_index :], *self._addresses[: self._address_index]]
         try:
-            # This raises ConnectionRefusedError only if all addresses refuse. If several masters accept,
-            # `discard` closes all connections but the first.
+            # This raises ConnectionRefusedError only if all addresses refuse. If several masters accept, the
+            # fastest is chosen, and `discard` is called for the endpoints of the others.
             index, chosen = await first_to_succeed(
                 [partial(self._connect, address) for address in addresses],
                 failures=(ConnectionRefusedError,),
@@ -304,7 +305,7 @@ class Connection:
     ) -> Res:
         """Calls a unary method, with retries. Raises: ApiError.
 
-        choose: returns the method of an endpoint's stub.
+        choose: picks the RPC to call, as in `lambda endpoint: endpoint.cluster.Version`.
         write: whether the call changes something, and so must not be repeated if it may have been executed.
         """
         seconds = self._deadline_seconds if timeout is None else timeout
@@ -404,7 +405,10 @@ class Attempts:
         self._deadline = self._loop.time()
 
     async def wait_after_rate_limit(self, wait_ms: int) -> bool:
-        """Waits after a TooManyRequests error. Returns False at once unless twice the wait is left."""
+        """Waits after a TooManyRequests error, and returns True.
+
+        It returns False at once if the wait would use up half or more of the time until the deadline.
+        """
         self._backoff = self._backoff or Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
         wait = (wait_ms + self._backoff.next_ms()) / 1000
         if self._deadline is not None and self._loop.time() + 2 * wait >= self._deadline:

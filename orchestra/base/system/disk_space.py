@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-# The default eviction thresholds for bytes and inodes, each as (percentage of the capacity, maximum): the
-# smaller of the two applies. Without a maximum, Kubernetes' 10 % would waste too much of a large disk.
+# The default eviction thresholds, each as (percentage, maximum): that percentage of the disk's capacity, but
+# no more than the maximum. Without a maximum, Kubernetes' 10 % would waste too much of a large disk.
 BYTES_THRESHOLD: Final = (10, 1 << 30)
 INODES_THRESHOLD: Final = (5, 100_000)
 # The margins that stay free in addition to the thresholds, in the same form. They leave room for what pods

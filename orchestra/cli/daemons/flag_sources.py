@@ -40,7 +40,7 @@ _FORBIDDEN_KEYS = {
     "reset": "--reset removes the node's data, so only the command line takes it",
 }
 _FILE_BYTES_MAX = 64 << 10
-_PARSE_SECONDS = 60
+_PARSE_TIMEOUT_SECONDS = 60
 
 
 class _Value(NamedTuple):
@@ -76,11 +76,11 @@ class MergedFlags(NamedTuple):
             yield
         except UsageError as error:
             message = str(error)
-            places = dict.fromkeys(filter(None, map(self.origins.get, re.findall(r"--([a-z-]+)", message))))
+            origins = dict.fromkeys(filter(None, map(self.origins.get, re.findall(r"--([a-z-]+)", message))))
             for name in filter(self.origins.get, _SECRET_FLAGS):
                 for word in filter(None, _as_list(self.value(name))):
                     message = re.sub(rf"(?<![\w-]){re.escape(word)}(?![\w-])", "…", message)
-            raise _error(", ".join(places), message) from None
+            raise _error(", ".join(origins), message) from None
 
 
 class FlagSources:
@@ -112,7 +112,8 @@ class FlagSources:
     def read(self) -> MergedFlags:
         """Reads the file, and merges the sources. Blocks. Raises: UsageError."""
         from_file = _validated_entries(self.flags, _read_file(self.path)) if self.path else {}
-        # The caller reads ORCHESTRA_JOIN if no flag has a join string. Drop the file's, so that it does.
+        # ORCHESTRA_JOIN overrides the file. The caller reads that variable only if no flag has a join string,
+        # so drop the file's join string.
         values = _without_join(from_file) if self._has_join_variable else from_file
         for higher in (self._variables, self._command_line):
             # For example, a join string in --token on the command line overrides one under `join` in the
@@ -240,7 +241,7 @@ def _text(written: object) -> str:
         return str(written).lower()
     text = "" if written is None else str(written).strip()
     if not text.isprintable():
-        # Pasted text may have a no-break space or the like. The control characters end at U+009F.
+        # Pasted text may have a no-break space or the like. Characters up to U+009F get the second message.
         if invisible := next((each for each in text if each > "\x9f" and not each.isprintable()), ""):
             raise ValueError(f"has the space or invisible character U+{ord(invisible):04X}: type it again")
         raise ValueError("must be one line, without control characters")
@@ -270,7 +271,7 @@ def _read_file(path: str) -> list[tuple[str, str, object]]:
             [sys.executable, "-P", "-m", "orchestra.hosts.services.flag_file"],
             input=_read_bytes(path),
             capture_output=True,
-            timeout=_PARSE_SECONDS,
+            timeout=_PARSE_TIMEOUT_SECONDS,
             check=True,
         )
     except (OSError, subprocess.SubprocessError) as error:

@@ -181,18 +181,18 @@ def _as_json_schema(message: Schema) -> dict[str, Any]:
 
 
 async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str]) -> str:
-    # `kind.served` is the server's earlier description of the kind, which lacks the JSON schema.
+    # `kind.served` comes from the server's list of kinds, which omits the JSON schemas. So fetch this one.
     description = await session.client.kind(kind.served.resource, with_schema=True)
     # The schemas of the top-level fields that every object has, and that a CustomResourceDefinition may leave
     # out. They belong to no particular message, so `field_doc` gets no message name.
-    every_object = {
+    common_fields = {
         name: {"type": "string", "description": field_doc(kind=None, message="", field=name)}
         for name in ("apiVersion", "kind", "metadata")
     }
-    every_object["metadata"] |= {**_as_json_schema(schema_of(meta.ObjectMeta)), "$name": "ObjectMeta"}
+    common_fields["metadata"] |= {**_as_json_schema(schema_of(meta.ObjectMeta)), "$name": "ObjectMeta"}
     schema = json.loads(description.schema or "{}")
     recursive = session.options.recursive
-    lines = [*_header_lines(kind), *explain_schema(schema, every_object, path, recursive=recursive)]
+    lines = [*_header_lines(kind), *explain_schema(schema, common_fields, path, recursive=recursive)]
     # The text comes from the cluster, so `printable` escapes characters that would control the terminal.
     return "".join(printable(line) + "\n" for line in lines)
 

@@ -35,8 +35,8 @@ async def run_program(command: Sequence[str], request: Mapping[str, object], tim
 
     On a timeout or a cancellation, the program's whole process group is terminated.
     """
-    # Files are used instead of pipes, which a daemon started by the program would keep open after it has
-    # exited.
+    # Files are used instead of pipes: if the program starts a daemon, that daemon would keep a pipe open
+    # after the program has exited.
     try:
         with tempfile.TemporaryFile() as input_file, tempfile.TemporaryFile() as output:
             input_file.write(json.dumps(request).encode() + b"\n")
@@ -67,7 +67,7 @@ async def run_program(command: Sequence[str], request: Mapping[str, object], tim
 async def _wait_until_started(
     starting: asyncio.Task[asyncio.subprocess.Process],
 ) -> asyncio.subprocess.Process:
-    """Waits until the process has started. If it is cancelled meanwhile, it terminates the process group.
+    """Waits until the process has started. If this wait is cancelled, terminates the process group.
 
     The start is shielded, because on cancellation asyncio would kill only the program, and not its children.
     """

@@ -7,8 +7,9 @@ from typing import Final
 
 from orchestra.pb import networking
 
-# The name of the built-in IngressClass, and its spec.controller.
+# The name of the IngressClass that Orchestra comes with.
 OWN_CLASS: Final = "orchestra"
+# The spec.controller by which any IngressClass selects the built-in ingress controller.
 CONTROLLER: Final = "orchestra.dev/ingress"
 DEFAULT_ANNOTATION: Final = "ingressclass.kubernetes.io/is-default-class"
 # If this annotation of an IngressClass is "true", Orchestra serves none of the class's Ingresses.

@@ -58,7 +58,7 @@ class DefinitionState(NamedTuple):
     revision: int
     # None unless the CRD has the condition Established.
     definition: "CustomDefinition | None" = None
-    # Whether the CRD has a deletionTimestamp.
+    # Whether the CRD is terminating: it still exists, but has a deletionTimestamp.
     is_deleted: bool = False
 
 
@@ -116,6 +116,7 @@ class DefinedKinds:
             raise PreconditionsOutdated
         key = definition_key(request.kind)
         if (state := self._states.get(key)) is not None:
+            # The store commits the write only if this comparison holds.
             request.preconditions[key] = (
                 Compare(key, CompareTarget.MOD, CompareResult.EQUAL, state.revision),
             )
@@ -191,6 +192,7 @@ class DefinedKinds:
         try:
             read = partial(_decode_definition, kv, before.definition)
             is_large = len(kv.value) > _LARGE_BYTES
+            # Computations with the same `queue_name` use a thread one at a time.
             state = await compute_in_thread_if(is_large, read, queue_name="definitions")
         except (UnreadableObject, BadRequest) as error:
             log.warning("a CustomResourceDefinition cannot be used", why=error)

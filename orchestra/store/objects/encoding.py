@@ -6,8 +6,8 @@ object to a client without decoding it, `with_revision` inserts the revision int
 protobuf.js, keep only the last one and lose the name.)
 
 In stored and decoded objects, metadata.managedFields is "packed", that is, compressed to save space (see
-`orchestra.objects.ownership.packing`). Serialized metadata then ends with the byte MARK, and otherwise never
-does. Clients must get Kubernetes' uncompressed form: `expanded` takes and returns serialized metadata, and
+`orchestra.objects.ownership.packing`). The serialized metadata ends with the byte MARK if and only if it is
+packed. Clients must get Kubernetes' uncompressed form: `expanded` takes and returns serialized metadata, and
 the re-exported `with_expanded_fields` does the same for a decoded object.
 
 `kind.message` is a kind's protobuf class, and `kind.prefix` is the common prefix of its objects' store keys.
@@ -140,8 +140,8 @@ def encode_for_storage(obj: ApiObject) -> bytes:
 class ObjectDecoder:
     """Decodes stored objects, with a cache by key and revision.
 
-    Returned objects are shared, so copy an object before changing it. The cache is limited to CACHE_BYTES of
-    encoded size, and evicts the least recently used objects first.
+    Returned objects are shared, so copy an object before changing it. When the cache exceeds CACHE_BYTES, it
+    evicts the least recently used objects.
     """
 
     def __init__(self) -> None:

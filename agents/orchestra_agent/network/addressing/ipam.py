@@ -5,8 +5,8 @@ families. A pod's primary address is its address in the cluster's first IP famil
 the node's network: its `families` have the node's CIDRs, and `pod_numbers` is the range of usable numbers.
 
 `AddressPool` is kept only in the memory of the agent (the node daemon, like the kubelet). After a restart,
-the agent calls `reserve` for each pod that still exists, with the addresses that were saved for it on the
-node's disk or in its status. All other addresses are then free.
+the agent calls `reserve` for each pod that still exists, with the addresses that were saved on the node's
+disk or in the pod's status. All other addresses are then free.
 """
 
 from collections.abc import Collection, Sequence
@@ -73,11 +73,12 @@ class AddressPool:
                 )
             # Prefer the address that has been free longest, because clients and other nodes may still use
             # the address of a pod that has just ended. Addresses that were not freed since the agent started
-            # come first. They are allocated round-robin, beginning after the highest number in use.
+            # come first, round-robin. The first allocation begins after the highest number in use.
             if not self._last_number:
                 used = (address - base for address in self._by_uid.values())
                 self._last_number = max((each for each in used if each in numbers), default=0)
             last = self._last_number
+            # False sorts before True, so in a tie the numbers above `last` come first.
             number = min(free, key=lambda each: (self._freed_at.get(base + each, -inf), each <= last))
             self._last_number = number
         self._by_uid[uid] = base + number

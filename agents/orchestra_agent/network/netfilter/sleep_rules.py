@@ -1,16 +1,16 @@
 """Generates the part of a node's nftables table that implements scaling to zero.
 
-A Service can be set up to have its workload scaled to zero while it is idle. It is then asleep until a client
-connects. `ruleset.py` adds these rules when it first sees a Service that is set up so. `base_rules.py`
+A Service can opt in to having its workload scaled to zero while it is idle. It is then asleep until a client
+connects. `ruleset.py` adds these rules once, for the first Service that has opted in. `base_rules.py`
 explains the rest of the table. A frontend is an address, protocol and port of a Service.
 
 Holding connections: while a Service is asleep, the verdict map `services` sends its packets to the chain
 `asleep`. That chain puts the first packet of each connection into a netfilter queue, where
 `scale_to_zero/packet_holder.py` holds it until a pod has started, but at most for HOLD_SECONDS.
 
-Measuring idle time: the set `used` has the frontends of the Services that can sleep, also while awake. The
-first and last packets of a TCP connection, and all packets of other protocols, reset their frontend's timeout
-in that set. So `scale_to_zero/idle_time.py` can compute the idle time from the time that an element has left.
+Measuring idle time: `ruleset.py` keeps the frontends of these Services, asleep or awake, in the set `used`.
+The first and last packets of a TCP connection, and all packets of other protocols, reset their frontend's
+timeout in that set. `scale_to_zero/idle_time.py` computes the idle time from what is left of that timeout.
 """
 
 from typing import Final

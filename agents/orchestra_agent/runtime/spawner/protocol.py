@@ -15,9 +15,9 @@ descriptors travel with the first byte of their frame (SCM_RIGHTS). The agent se
 handles them in order. It sends one reply to each request whose `id` is not null, possibly much later. It also
 sends events, which have no `id`.
 
-**Versions.** The two sides usually run the same version, because an agent upgrades its spawner when it
-connects. They differ if that upgrade fails, or if the package is replaced while an agent runs. So no key is
-ever renamed, and the receiver fills in the keys that an older sender leaves out: the spawner in its module
+**Versions.** The two sides usually run the same version, because a new agent has the spawner execute the new
+code (`renew`). They differ if that fails, or if Orchestra's files are upgraded while an agent runs. So no key
+is ever renamed, and the receiver fills in the keys that an older sender leaves out: the spawner in its module
 `defaults`, the agent in `runtime.local` and `runtime.client`. Classes named `...Options` list these keys.
 
 After that step every key is present. Read a key as `message["key"]` and never with `.get()`, because mypy
@@ -79,7 +79,8 @@ class SecuritySettings(TypedDict):
     # Whether the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. A
     # container without an image then sees only the node's programs, libraries and parts of /etc.
     confined: bool
-    # Whether the process keeps the agent's supplementary groups instead of getting its own.
+    # Whether the process keeps the agent's supplementary groups instead of getting its own. A rootless agent
+    # can pass on a group such as `video` only in this way.
     keeps_groups: bool
     # Whether the container runs an image, as opposed to a program among the node's files.
     of_image: bool
@@ -95,7 +96,7 @@ class SecuritySettings(TypedDict):
 
 
 class StreamSettings(TypedDict):
-    """The standard streams of an interactive command."""
+    """The standard streams of an interactive command, which is one that `kubectl exec` runs."""
 
     # Whether the command gets a pipe as stdin.
     stdin: bool
@@ -133,7 +134,7 @@ class ContainerRequest(TypedDict):
     """The request of four operations on a container.
 
     `kill` kills it, `attach` asks for descriptors of its streams, `end_input` closes its stdin, and
-    `acknowledge` makes the spawner forget its exit.
+    `acknowledge` makes the spawner drop the ContainerRecord of a container that has ended.
     """
 
     # One run of a container, as POD_UID/CONTAINER_NAME/RUN. RUN is a number that grows with each restart.
@@ -147,7 +148,7 @@ class OpenOptions(TypedDict):
     hostname: str
     # shareProcessNamespace: whether all containers are in one PID namespace.
     share_pids: bool
-    # The directory of each emptyDir in memory, and its size in bytes (0 for no limit).
+    # For each emptyDir with `medium: Memory`, its directory and its size in bytes (0 for no limit).
     tmpfs: Sequence[tuple[str, int]]
     # The limits of the pod's cgroup.
     limits: LimitValues
@@ -155,8 +156,9 @@ class OpenOptions(TypedDict):
     leased: bool
     # Files that every container of the pod sees, such as /etc/hosts: the text of each, by its path.
     files: Mapping[str, str]
-    # Whether the pod uses the node's UTS, PID or IPC namespace.
+    # Whether the pod uses the node's UTS namespace, and so has the node's host name.
     host_names: bool
+    # hostPID and hostIPC.
     host_pids: bool
     host_ipc: bool
     # Values by sysctl name, to set in the pod's namespaces.
@@ -293,9 +295,9 @@ class RememberRequest(PodRequest, RememberOptions):
 
 
 class DeathNoticeOptions(TypedDict):
-    """The keys of `bequeath` that have defaults."""
+    """The keys of `bequeath` that have defaults. It sets the call that tells a master of an agent's death."""
 
-    # The master delays its answer to the call until a new agent connects, for at most this many seconds. If
+    # The master delays its answer to that call until a new agent connects, for at most this many seconds. If
     # the call breaks meanwhile, the master knows that the machine has gone down too. With 0, the master
     # answers at once, and a failed call is not retried.
     stays_s: float
@@ -376,8 +378,8 @@ class Reply(TypedDict):
 
     # False only in an ErrorReply.
     ok: bool
-    # File descriptors for the agent. On the wire a non-empty list is replaced by its length. The agent's
-    # client sets this key in every reply, to the descriptors as the agent has received them.
+    # File descriptors for the agent. In the JSON a non-empty list is replaced by its length. The agent sets
+    # this key in every reply that it receives, to the descriptors' numbers in its own process.
     given: NotRequired[list[int]]
 
 
@@ -492,13 +494,13 @@ class ContainerRecordOptions(UserOptions):
 class ContainerRecord(ContainerRecordOptions):
     """A container that runs, or whose exit is not yet in a checkpoint."""
 
-    # The container's name, and its pod's uid.
+    # The container as POD_UID/CONTAINER_NAME/RUN, and its pod's uid.
     container: str
     pod: str
     # As in StartReply.
     pid: int
     started_ns: int
-    # Whether all of its processes have ended. Only then are the remaining keys final.
+    # Whether all of its processes have ended. Only then are `code`, `signal` and `exited_ns` final.
     ended: bool
     # The exit code, or 128 plus the signal's number.
     code: int

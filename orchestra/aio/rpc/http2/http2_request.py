@@ -46,10 +46,10 @@ class Http2Request(HttpRequest):
         "_closed",
         "_connection",
         "_has_request_ended",
+        "_readable",
         "_server",
         "_stream",
         "_unread_body",
-        "_waiter",
         "_writable",
         "task",
     )
@@ -75,13 +75,13 @@ class Http2Request(HttpRequest):
         # Whether the response is complete or aborted, or the client has gone.
         self._closed = False
         # The futures on which `read` waits for data, and on which `write` waits for flow control.
-        self._waiter: asyncio.Future[None] | None = None
+        self._readable: asyncio.Future[None] | None = None
         self._writable: asyncio.Future[None] | None = None
         self.task: asyncio.Task[None] | None = None
 
     # The connection calls these.
 
-    def start(self, web: HttpHandler, ended: bool) -> None:
+    def start(self, handler: HttpHandler, ended: bool) -> None:
         """Starts the handler, or refuses the request if the server has too many.
 
         `ended` means that the request has no body.
@@ -90,7 +90,7 @@ class Http2Request(HttpRequest):
         # `calls` has all open requests, both gRPC and plain HTTP.
         self._server.calls.add(self)
         if self._server.can_accept_call(self._connection.http2):
-            self.task = asyncio.Task(self._run(web), loop=self._connection.loop)
+            self.task = asyncio.Task(self._run(handler), loop=self._connection.loop)
         else:
             self._finish(HttpResponse(429, (("retry-after", "1"),), b"the server has too many requests\n"))
 
@@ -103,7 +103,7 @@ class Http2Request(HttpRequest):
         if not self._connection.sender.set_reader_bytes(self._stream, len(self._unread_body)):
             self._connection.sender.reset(self._stream, ErrorCode.ENHANCE_YOUR_CALM)
             self.on_cancelled()
-        _wake(self._waiter)
+        _wake(self._readable)
 
     def expire_if_incomplete(self) -> None:
         """Does nothing, because an HTTP handler enforces its own deadlines.
@@ -128,12 +128,13 @@ class Http2Request(HttpRequest):
         if self.task is not None:
             self.task.cancel()
 
-    async def _run(self, web: HttpHandler) -> None:
+    async def _run(self, handler: HttpHandler) -> None:
         try:
-            reply = await web(self)
+            reply = await handler(self)
             if not self._closed:
                 self._finish(reply)
         except Exception as error:  # noqa: BLE001 - the outermost frame of a request
+            # `target` is the request's path and query.
             log.error("internal error in a request", error, request=self.target[:200])
         finally:
             self.abort()
@@ -148,7 +149,7 @@ class Http2Request(HttpRequest):
             sender.send_data(stream, b"", end=True)
         else:
             status, headers, body = reply
-            block = self._block(status, headers)
+            block = self._header_block(status, headers)
             if status not in _WITHOUT_BODY and (body or self.method != "HEAD"):
                 # Append `content-length` by hand, so that the block before it can be cached. The bytes 0f 0d
                 # encode a literal whose name is entry 28 of HPACK's static table. Source: RFC 7541 §6.2.2.
@@ -168,7 +169,7 @@ class Http2Request(HttpRequest):
             # The bytes that were already buffered count as discarded too.
             unread_body.drop(unread)
 
-    def _block(self, status: int, headers: Headers) -> bytes:
+    def _header_block(self, status: int, headers: Headers) -> bytes:
         """Returns the HPACK-encoded header block.
 
         The header CLOSE (`connection: close`) starts a graceful shutdown of the connection with GOAWAY.
@@ -176,14 +177,14 @@ class Http2Request(HttpRequest):
         if CLOSE in headers:
             self._connection.http2.control.drain()
         if len(headers) == 1 and len(headers[0][1]) <= _CACHED_CHARS_MAX:
-            return _cached_block(status, headers[0])
-        return _block(status, *headers)
+            return _encode_headers_cached(status, headers[0])
+        return _encode_headers(status, *headers)
 
     def _close(self) -> None:
         self._closed = True
         # Break the reference cycle, so that the request's memory is freed at once.
         self._stream.owner = None
-        _wake(self._waiter)
+        _wake(self._readable)
         _wake(self._writable)
         self._connection.flush_soon()
         # This removes the request from `calls`.
@@ -202,8 +203,8 @@ class Http2Request(HttpRequest):
             if self._has_request_ended:
                 return b""
             self._check_open()
-            self._waiter = self._connection.loop.create_future()
-            await self._waiter
+            self._readable = self._connection.loop.create_future()
+            await self._readable
         data = bytes(self._unread_body)
         self._unread_body.clear()
         self._connection.sender.set_reader_bytes(self._stream, 0)
@@ -217,7 +218,7 @@ class Http2Request(HttpRequest):
         self._check_open()
         # Once the status is sent, the handler can only stream the body, and not return an HttpResponse.
         self.has_begun = True
-        self._connection.sender.send_headers(self._stream, self._block(status, headers))
+        self._connection.sender.send_headers(self._stream, self._header_block(status, headers))
         self._connection.flush_soon()
 
     async def write(self, data: bytes, seconds: float | None = None) -> None:
@@ -257,7 +258,7 @@ def _wake(waiter: asyncio.Future[None] | None) -> None:
         waiter.set_result(None)
 
 
-def _block(status: int, *headers: tuple[str, str]) -> bytes:
+def _encode_headers(status: int, *headers: tuple[str, str]) -> bytes:
     fields = (
         (name.encode(), value.translate(_FORBIDDEN_CHARACTERS_TO_SPACES).strip().encode(errors="replace"))
         for name, value in headers
@@ -266,4 +267,4 @@ def _block(status: int, *headers: tuple[str, str]) -> bytes:
     return encode(((b":status", b"%d" % status), *fields))
 
 
-_cached_block = lru_cache(256)(_block)
+_encode_headers_cached = lru_cache(256)(_encode_headers)

@@ -166,8 +166,8 @@ class VolumeCopiesReconciler:
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
-            # Every change increments a counter in the volume's annotations. Agents keep this object on their
-            # disks, and after a restore of the cluster from a backup, the one with the higher counter wins.
+            # Every change increments a version annotation. The volume's node saves a copy of this object.
+            # After a restore from a backup, the versions show whether that copy is newer than the stored one.
             advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
@@ -187,13 +187,14 @@ class VolumeCopiesReconciler:
         await self._writes.wait_until_cached(key, self._volumes, self._pods)
         name = key.removesuffix(_STATUS_KEY_SUFFIX)
         observed = self._observer.observe(self._volumes.get("", name))
+        # `task_to_join` finds a move of another volume that shares a pod with this one, in which case this
+        # volume has to move too.
         if observed is None or not (
             observed.is_replicated
             or COPIES in observed.volume.metadata.annotations
             or move_groups.task_to_join(observed)
         ):
-            # The volume is gone or needs no work. `task_to_join` finds a move of another volume that shares a
-            # pod with this one, in which case this volume has to move too.
+            # The volume is gone or needs no work.
             self._memories.pop(name, None)
             return DONE
         if key != name:
@@ -224,9 +225,9 @@ class VolumeCopiesReconciler:
                 if step.job == replicas.JOB:
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
-                    # The receiver evidently has disk space, so it no longer counts as full.
-                    receiver = step.nodes[-1]
-                    memory.full_nodes.discard(receiver)
+                    # The replica's node runs the last command. It evidently has disk space now.
+                    replica_node = step.nodes[-1]
+                    memory.full_nodes.discard(replica_node)
                     self._notify(key)
         return ReconcileResult(requeue_after_ns=0)
 
@@ -259,15 +260,17 @@ class VolumeCopiesReconciler:
         except ApiError as error:
             log.warning("a step with a volume's copies has failed", volume=name, job=run.job, why=error)
             before = memory.failures.get(run.job, JobFailures(message="", at_ns=0, tries=0, agent_errors=0))
+            # Errors that an agent reports itself have a separate limit, after which a task is given up.
             agent_errors = before.agent_errors + 1 if isinstance(error, BadRequest) else before.agent_errors
             now_ns = self._context.clock.monotonic_ns()
             memory.failures[run.job] = JobFailures(
                 error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
-            # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy.
+            # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy. The
+            # planner avoids `full_nodes` when it chooses a node for the replica.
             if is_replication and NO_ROOM in error.message:
-                receiver = run.nodes[-1]
-                memory.full_nodes.add(receiver)
+                replica_node = run.nodes[-1]
+                memory.full_nodes.add(replica_node)
         finally:
             if is_replication:
                 self._observer.running_replications -= 1
@@ -292,6 +295,7 @@ class VolumeCopiesReconciler:
         volume = await self._writes.mutate(name, observed.volume, change)
         memory = self._memories.setdefault(name, VolumeMemory())
         if before.task and not write.copies.task:
+            # The task has ended. Forget the time of the last replication, so that the next is due at once.
             memory.failures = {}
             memory.replicated_ns = None
         if before.replica_node != write.copies.replica_node:

@@ -44,6 +44,7 @@ _ROLE_OF_GROUP = {
 # Maps each supported Ansible variable to its key in Orchestra's own inventory format. The older prefix
 # "ansible_ssh_" is read as "ansible_". The values for "ssh-options" are concatenated. The variables
 # orchestra_master and orchestra_agent hold flags for the commands `orchestra master` and `orchestra agent`.
+# orchestra_address is the address at which the other hosts reach this host.
 _KEYS = {
     "ansible_host": "target",
     "ansible_user": "user",
@@ -143,7 +144,7 @@ class AnsibleInventory:
             group.parents.add(parent)
 
     def _add_hosts(self, pattern: str, group: str, variables: Mapping[str, TreeNode], line: int) -> None:
-        """Adds the hosts of a pattern such as pi@pi[1:3] to a group, and sets their variables."""
+        """Adds the hosts of a pattern such as admin@node[1:3] to a group, and sets their variables."""
         for host in parse_host_pattern(pattern, line):
             member = self._hosts.setdefault(host.target, _HostOrGroup(line))
             member.parents.add(group)
@@ -175,7 +176,7 @@ class AnsibleInventory:
         left_out = defaultdict(list)
         for host, variables, member in found:
             if host.roles or "orchestra_roles" in variables or not has_roles:
-                # `add_host` chooses the key in `hosts`, and raises an error if a machine is listed twice.
+                # `add_host` raises an error if the same machine is already in `hosts`.
                 add_host(hosts, _with_variables(host, variables), member.line)
             else:
                 left_out[", ".join(sorted(member.parents))].append(host.target)

@@ -37,8 +37,8 @@ ETCD_KEEPALIVE: Final = Keepalive(interval_ms=6000, timeout_ms=3000, without_cal
 ATTEMPT_SECONDS: Final = 2.0
 RETRY_MS: Final = 20
 RETRY_MS_MAX: Final = 1000
-# How often one request may log in again because its auth token is stale. Once may not be enough: any change
-# of etcd's users or roles can make even a new token stale.
+# How many times one request may log in again because its auth token is stale. Once may not be enough: any
+# change of etcd's users or roles can make even a new token stale.
 LOGINS_MAX: Final = 3
 
 _CONNECT_ERRORS: Final = (ConnectionRefusedError, TimeoutError)
@@ -77,7 +77,7 @@ class EtcdEndpoint:
 class EtcdConnection:
     """The endpoints of all members of the cluster. Requests go to one of them until it fails.
 
-    `access` has the TLS settings and the credentials. The default is no TLS and no login.
+    `access` has the TLS settings and the credentials. The default, OPEN_ACCESS, is no TLS and no login.
 
     Needs a running event loop. Raises: UsageError for an invalid address.
     """

@@ -49,7 +49,7 @@ class Filter(Generic[ObjectT_co]):
     # A second filter for custom resources, which `lister.py` runs on the objects that this Filter selects. It
     # applies the part of the field selector that is about the CRD's selectableFields.
     refine: Callable[[Sequence[KeyValue]], Awaitable[Sequence[KeyValue]]] | None = None
-    # Whether the key range alone selects the objects: no selector needs them decoded.
+    # Whether every object in the key range of `keys()` matches, so that none has to be decoded.
     everything: bool = field(init=False, compare=False)
     # Length-prefixed strings that the protobuf encoding of every matching object contains.
     required_strings: tuple[bytes, ...] = field(init=False, compare=False)
@@ -125,7 +125,7 @@ class Filter(Generic[ObjectT_co]):
     @property
     def _reads_only_metadata(self) -> bool:
         # These are the protobuf fields that the selector reads, such as ("metadata", "name"), or None if it
-        # selects on a value that cannot be read directly from a stored field.
+        # uses a computed field, such as an Event's `source`.
         paths = [] if self.fields is None else self.fields.stored_fields(self.kind.message)
         return paths is not None and all(path[0] == "metadata" for path in paths)
 
@@ -168,7 +168,7 @@ class BulkFilter:
     def _make_excerpt(self) -> Callable[[bytes], bytes] | None:
         """The function that cuts an encoded object down to its excerpt.
 
-        It is None if the field selector uses a value that cannot be read directly from a stored field.
+        It is None if the field selector uses a computed field, such as an Event's `source`.
         """
         object_filter = self._filter
         paths = (
@@ -187,7 +187,8 @@ class BulkFilter:
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
-                # Let other tasks run, if building API responses has taken too long in this loop iteration.
+                # Let other tasks run if this event loop iteration has spent its time budget for API
+                # responses.
                 await yield_if_due(for_response=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):

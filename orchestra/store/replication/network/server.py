@@ -8,9 +8,9 @@ receives a member's Raft messages, runs this service. It has three RPCs:
   the caller's silence as a failure, and starts no election because of it.
 - Hello asks for the cluster's id, its members and its leader, as this member knows them.
 
-`frm` ("from") is the caller's member id. An "incarnation" is a random id that changes whenever a member's
-process restarts. A `LinkIdentity` has the cluster's id, and this member's id and incarnation. The constants
-`*_KEY` are keys of a call's gRPC metadata.
+`frm` ("from") is the caller's member id. An "incarnation" is a random id for one run of a member's process.
+It reveals two processes that claim the same member id. A `LinkIdentity` has the cluster's id, and this
+member's id and incarnation. The constants `*_KEY` are keys of a call's gRPC metadata.
 """
 
 import asyncio
@@ -47,9 +47,9 @@ class PeerCallbacks:
     receive: ReceiveCallback
     # Called with a caller's member id, addresses and incarnation. Returns a reason to refuse it, or "".
     refusal_reason: Callable[[int, Sequence[str], str], str]
-    # Called with a peer's id and its announced addresses when it has opened a stream.
+    # Called when a peer has opened a stream, with its id and the addresses at which it can be reached.
     opened: Callable[[int, Sequence[str]], None]
-    # Called with a peer's id when its stream has closed and was not replaced.
+    # Called with a peer's id when its stream has closed, unless the peer has already opened a newer one.
     lost: LinkCallback
 
 
@@ -103,7 +103,7 @@ class PeersServer:
         callbacks.opened(frm, addresses)
         try:
             async for messages in requests:
-                callbacks.receive(decode(messages, frm, own.member))
+                callbacks.receive(decode(messages, frm=frm, to=own.member))
         finally:
             if self._streams.get(frm) is task:
                 del self._streams[frm]

@@ -43,8 +43,8 @@ class Stdio:
     def __init__(self, inner: tuple[int, int, int], outer: list[int]) -> None:
         # The process's stdin (-1 for /dev/null), stdout and stderr.
         self.inner = inner
-        # The other ends. For pipes they are stdin (if there is one), stdout and stderr. For a terminal there
-        # is only its master side.
+        # The other ends. For pipes they are stdin (if there is one), stdout and stderr. There is only one for
+        # a terminal (its master side), or if stdout and stderr share a pipe.
         self.outer = outer
         for fd in outer:
             os.set_blocking(fd, False)
@@ -58,7 +58,7 @@ class Stdio:
         close_all(self.outer)
 
     def split(self) -> tuple[int, list[int]]:
-        """Returns the outer ends as (stdin or -1, the outputs). A terminal's stdin is a dup of its master."""
+        """Returns the outer ends as (stdin or -1, the outputs). A single end is duplicated for stdin."""
         if len(self.outer) == 1:
             return os.dup(self.outer[0]), self.outer
         return (self.outer[0] if self.inner[0] >= 0 else -1), self.outer[-2:]
@@ -88,7 +88,7 @@ def _pipes(*, stdin: bool, large: bool = False) -> Stdio:
 
 
 def _terminal(rows: int, columns: int, root: str) -> Stdio:
-    """Creates a terminal for the container with this root. A size of 0 is unknown. Raises: OSError."""
+    """Creates a terminal for the container with this root. A size of 0 is not applied. Raises: OSError."""
     try:
         master, slave = _terminal_in(root)
     except OSError:
@@ -127,8 +127,8 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
         return _one_pipe()
     if streams["tty"]:
         config["env"] = {"TERM": "xterm", **config["env"]}
+        # `of_image` is true if the container's root file system is an image, and not the node's files.
         if config["security"] and config["security"]["of_image"]:
-            # `of_image` is true if the container's root file system is an image, and not the node's files.
             # Like containerd, override the container's own TERM, which is often "dumb".
             config["env"]["TERM"] = "xterm"
         return _terminal(streams["rows"], streams["columns"], root)

@@ -1,4 +1,4 @@
-"""Pure functions, without I/O, that compute the desired state of API objects for the policy controllers.
+"""Pure functions, without I/O, that compute desired API objects for the controllers of the parent package.
 
 The only module, `flow_control`, computes the default FlowSchemas and PriorityLevelConfigurations.
 """
