@@ -23,9 +23,10 @@ PROBE_TIMEOUT_SECONDS: Final = 3.0
 # The timeout for connecting, and for a probe while choosing a master. It is long, so that a master is still
 # found when all of them are slow.
 LONG_TIMEOUT_SECONDS: Final = 20.0
-# How long to wait for an election among masters that answer but are not ready.
+# How long to wait for masters that answer "not ready", because they may be electing a leader.
 _ELECTION_SECONDS: Final = 5.0
-# The next master is probed when the previous one has not answered within this time.
+# The next master is probed when the previous one has not answered within this time. It is also the pause
+# before a probe or a failed `accept` is repeated.
 _STAGGER_SECONDS: Final = 0.25
 # The interval at which the masters that have connections are probed.
 _CHECK_SECONDS: Final = 2.0
@@ -152,7 +153,8 @@ class MasterRelay:
         """Chooses the master of the current task's connection, or returns "" if none answers."""
         task = asyncio.current_task()
         assert task is not None
-        master = self._connections[task] = (await self._choose_master())[0]
+        master, _problem = await self._choose_master()
+        self._connections[task] = master
         return master
 
     async def _check_master(self, master: str) -> None:
@@ -160,6 +162,7 @@ class MasterRelay:
 
         Otherwise the clients' watches would hang.
         """
+        # `_probe` returns a non-empty string if it fails.
         if await _probe(master) and await _probe(master):
             other, problem = await self._choose_master(excluded=master)
             if other and not problem:

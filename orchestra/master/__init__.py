@@ -7,8 +7,9 @@ belongs in its own package, where tests run it without a process. Settings come 
 command line.
 
 Start with `run.py`. It opens the store (`embedded_backend.py` for the one that the masters replicate among
-themselves, or `etcd_backend.py`) and assembles the API server. The control plane consists of the scheduler,
-the controllers and the connections to the nodes. The package `leader` runs it. To use more CPU cores in a
-large cluster, a master can move it and the API server into child processes: `splitting.py` decides when, and
-the package `processes` does it.
+themselves, or `etcd_backend.py`) and assembles the API server. The package `leader` runs the control plane:
+the scheduler, the controllers and the connections to the nodes.
+
+To use more CPU cores in a large cluster, a master can move the control plane and the API server into child
+processes. `splitting.py` decides when, and the package `processes` runs those processes.
 """

@@ -3,7 +3,8 @@
 Two "engines" implement them: our own HTTP/2 implementation in `rpc.http2`, and the library grpcio in
 `rpc.grpcio`. The names and semantics are those of `grpc.aio`, except that every failed call raises CallError.
 Messages have the type `Any`, because their classes come from protobuf descriptors at run time.
-COMPRESSED is re-exported. A caller or a handler adds this entry to its metadata to gzip what it sends.
+
+The re-exported COMPRESSED is a metadata entry. A caller or a handler that sends it has its messages gzipped.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -72,7 +73,7 @@ class Aborted(Exception):
 
 
 class RequestOrigin:
-    """The connection on which a server receives calls or HTTP requests. All of them share this object."""
+    """A connection to a server. All calls and HTTP requests that arrive on it share this object."""
 
     __slots__ = ("__weakref__", "authority", "has_tls", "keepalive", "socket", "state")
 
@@ -239,8 +240,8 @@ class Channel(Protocol):
         """Keeps pinging the server, and returns once a ping has been unanswered for too long.
 
         The limit is `probe_timeout_ms` of the channel's keep-alive settings. It also applies to a ping that
-        an earlier call of this method has sent. The method returns too if no connection is open, and never
-        closes one. With the grpcio engine, which cannot ping on demand, it never returns.
+        an earlier call of this method has sent. If no connection is open, it returns too. It never closes a
+        connection. With the grpcio engine, which cannot ping on demand, it never returns.
         """
         ...
 

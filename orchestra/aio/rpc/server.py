@@ -68,8 +68,8 @@ class RpcServer:
     keepalive: the HTTP/2 pings. The default detects a dead peer within 3 seconds.
     calls_max: the most concurrent calls, over all connections.
     translate: for exception types other than ApiError, a function that returns the ApiError for the caller.
-    wall_ns: a clock in nanoseconds since the epoch. Its time is sent with each successful unary response, so
-        that clients can tell how far their own clock differs from it.
+    wall_ns: returns the time in nanoseconds since the epoch. That time is sent with each successful unary
+        response, so that clients can tell how far their clock differs from the server's.
     tls: None for plain text only.
     guard: authenticates and authorizes every call. Its TLS settings replace `tls`.
     web: answers the HTTP requests that are not gRPC calls. The grpcio engine does not support it.
@@ -95,7 +95,7 @@ class RpcServer:
         self._limit = limit
         self._wrapper = _HandlerWrapper(translate or {}, wall_ns)
         self._methods: dict[str, Method] = {}
-        self._names: set[str] = set()
+        self._service_names: set[str] = set()
         self._make_server = partial(
             new_server,
             self._methods,
@@ -132,16 +132,17 @@ class RpcServer:
         self.add_methods(service, methods if around is None else map(around, methods))
 
     def add_methods(self, service: ServiceDescriptor, methods: Iterable[Method]) -> None:
-        """Adds a service whose methods handle errors, deadlines and the end of streams themselves.
+        """Adds a service without the wrapper that `add` puts around each handler.
 
-        A `Method` is a gRPC method's path together with its handler.
+        A `Method` is a gRPC method's path together with its handler. These handlers must convert errors,
+        set a default deadline, and end their streams when the server stops.
         """
         if self._guard is not None:
             methods = map(self._guard.protect, methods)
         for method in methods:
             descriptor = service.methods_by_name[method.path.rpartition("/")[2]]
             self._methods[method.path] = method if self._limit is None else self._limit(descriptor, method)
-        self._names.add(service.full_name)
+        self._service_names.add(service.full_name)
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
         """Starts to serve on `listen`, which is HOST:PORT, and returns the port. Port 0 picks a free one.
@@ -216,14 +217,17 @@ class RpcServer:
         # Imported here, so that clients, which need neither, do not load them.
         from orchestra.aio.rpc import health, reflection
 
-        self.add(health.SERVICE, health.HealthService(sorted(self._names)))
-        names = (*self._names, *(service.full_name for service in reflection.SERVICES))
+        self.add(health.SERVICE, health.HealthService(sorted(self._service_names)))
+        names = (*self._service_names, *(service.full_name for service in reflection.SERVICES))
         for service in reflection.SERVICES:
             self.add(service, reflection.ReflectionService(names))
 
 
 class _HandlerWrapper:
-    """Wraps each method of Orchestra's services with error handling, deadlines and counting."""
+    """Wraps each method of Orchestra's services with error handling, deadlines and counting.
+
+    A parameter `method: str` is the gRPC method's path, "/package.Service/Method".
+    """
 
     def __init__(
         self,

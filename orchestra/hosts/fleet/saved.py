@@ -116,11 +116,12 @@ class SavedFleet:
                 )
                 # Keep the saved settings, unless an inventory file gives settings for the new address.
                 if self._from_arguments or not is_new:
-                    remote.host = with_ssh_target(self.hosts[moved[index]], remote.host)
+                    remote.host = with_ssh_target(self.hosts[moved[index]], reached_as=remote.host)
             elif index in moved.values():
                 fleet.remotes.remove(remote)
             elif is_new and self._from_arguments:
                 remote.host = with_installed_settings(remote.host, remote.installed)
+        # A saved entry is outdated if its node has moved away, or another node now answers at its address.
         moved_from_or_to = {*moved.values()} | moved.keys()
         self.known = tuple(host for index, host in enumerate(self.known) if index not in moved_from_or_to)
 

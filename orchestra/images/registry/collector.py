@@ -24,7 +24,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra.images.registry.pieces import REPLICATION_SECONDS_MAX, ReplicatedPieces
 from orchestra.images.registry.records import RECORDS_PER_TRANSACTION, ImageRecords, parts_of, unwritten_since
-from orchestra.objects.kinds import REGISTRY
+from orchestra.objects.kinds import REGISTRY as OBJECT_KEY_PREFIX
 from orchestra.store.image_records import (
     MANIFESTS,
     PREFIX,
@@ -67,15 +67,18 @@ def plan(records: Iterable[ImageRecord], used: Container[bytes], now: int) -> li
 
 
 async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> None:
-    """Runs one round of garbage collection. Every master does this. Raises: ApiError, OSError."""
+    """Runs one round of garbage collection. Every master does this.
+
+    `pieces` reads the files, and `pieces.disk` is this master's copy of them. Raises: ApiError, OSError.
+    """
     revision = await records.revision()
     found = {
         kv.key: record_of(kv)
         async for kv in records.scan(PREFIX, revision)
         if not kv.key.startswith(key_of(TAGS))
     }
-    # `disk.run` calls `sweep` in a thread, which deletes the files that have no record and are old enough.
     recorded_digests = {each.digest for each in found.values()}
+    # `disk.run` calls `sweep` in a thread, which deletes the files that have no record and are old enough.
     await pieces.disk.run(pieces.disk.sweep, recorded_digests, now - _UNRECORDED_SECONDS)
     if not found:
         return
@@ -85,8 +88,7 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
         # between. So it also writes the marker key REMOVALS_KEY, which makes that commit fail and the push
         # check its blobs again.
         batch = [*ops[at : at + RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
-        # The first argument is the transaction's condition: no record has been written after `revision`.
-        done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)
+        done = await records.store.commit(compare=[unwritten_since(PREFIX, revision)], ops=batch)
         if not done.succeeded:
             return
         revision = done.revision
@@ -126,10 +128,9 @@ async def _used_keys(
     used.update(key for key, each in found.items() if each.repository in unreadable)
     if any(each.media_type and key not in used for key, each in found.items()):
         # A digest appears as plain text in an encoded object, in a pod template or in a status, so the
-        # objects need not be decoded. REGISTRY is the store's key prefix of all objects, not the image
-        # registry.
+        # objects need not be decoded.
         for plural in _WORKLOADS.split():
-            async for kv in records.scan(f"{REGISTRY}{plural}/".encode()):
+            async for kv in records.scan(f"{OBJECT_KEY_PREFIX}{plural}/".encode()):
                 for digest in _DIGEST.findall(kv.value):
                     used.update(manifests.get(digest, ()))
     return used

@@ -1,9 +1,9 @@
 """Reads and writes the metadata of the built-in image registry in the replicated, etcd-like key-value store.
 
 The masters (the control-plane processes) serve that registry. Each blob, manifest and tag of a repository has
-one `ImageRecord`; the contents are files (see `disk.py`). A record's `size` is that of the content itself,
-and a manifest's `total` also includes everything that it refers to. `record.put()` writes nothing itself: it
-returns a `Put` operation for a transaction.
+one `ImageRecord`, whose `kind` is BLOBS, MANIFESTS or TAGS. The contents are files (see `disk.py`). A
+record's `size` is that of the content itself, and a manifest's `total` also includes everything that it
+refers to. `record.put()` writes nothing itself: it returns a `Put` operation for a transaction.
 
 The registry's garbage collector removes the blobs and manifests that nothing refers to. It first marks them,
 by setting `unused_since` to the current time, and removes them if they are still unused a day later.
@@ -11,7 +11,6 @@ by setting `unused_since` to the current time, and removes them if they are stil
 Writes are optimistic transactions that are retried after a conflict. Every removal of a blob or manifest also
 writes the key REMOVALS_KEY. A transaction can thus require that this key was not written since a revision, to
 be sure that no blob or manifest was removed since then.
-A record's `kind` is BLOBS, MANIFESTS or TAGS.
 """
 
 import asyncio
@@ -71,7 +70,7 @@ class ImageRecords:
         # GuardedStore puts a deadline on each call.
         self.store = GuardedStore(store)
         # The garbage collector also scans workloads for the images that they use. Those objects may be
-        # encrypted at rest, and `keys` has this master's keys to decrypt them.
+        # encrypted at rest, and `keys` has this master's encryption keys.
         self._decrypting_store = GuardedStore(EncryptedStore(store, keys))
 
     async def revision(self) -> int:
@@ -98,8 +97,8 @@ class ImageRecords:
     async def find(self, key: bytes) -> ImageRecord | None:
         """Returns the record at a key, or None if there is none.
 
-        It resets `unused_since`, so that the garbage collector keeps the blob or manifest. A client that sees
-        it may now push a manifest that refers to it.
+        It resets `unused_since`, so that the garbage collector keeps the blob or manifest. A client that is
+        told that a blob exists skips its upload, and may then push a manifest that refers to that blob.
         """
         for _ in range(_TRIES):
             if (kv := await self.store.get(key)) is None:
@@ -108,7 +107,7 @@ class ImageRecords:
             if not record.unused_since:
                 return record
             unchanged = Compare(key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
-            await self.store.commit([unchanged], [record._replace(unused_since=0).put()])
+            await self.store.commit(compare=[unchanged], ops=[record._replace(unused_since=0).put()])
         raise Unavailable(_CONFLICT_MESSAGE)
 
     async def digest_of_tag(self, repository: str, tag: str) -> str:

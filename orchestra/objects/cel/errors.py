@@ -10,6 +10,7 @@ from typing import Final
 Issue = tuple[int, str]
 
 _ISSUES_SHOWN_MAX: Final = 10
+# A longer message is truncated, and a longer line of the expression is not shown.
 _LINE_LENGTH_MAX: Final = 4096
 
 

@@ -34,14 +34,14 @@ COLUMNS_MAX: Final = 256
 _VISITS_PER_COLUMN: Final = 16
 _SIZE_VISITS_MAX: Final = 50_000
 # Once a row's text exceeds the size of its object by this much, the remaining cells stay empty.
-_ROW_CHARS_MAX: Final = 64 << 10
+_ROW_EXTRA_CHARS_MAX: Final = 64 << 10
 _AGE: Final = Column(
     name="Age", type="date", description=COLUMN_DOCS["Age"], jsonPath=".metadata.creationTimestamp"
 )
 
 
 class Columns:
-    """The columns of a table: the name, followed by the version's columns, or by the age if it has none."""
+    """A table's columns: Name, followed by the given columns, or by Age if none are given."""
 
     def __init__(self, columns: Sequence[Column]) -> None:
         columns = (columns or [_AGE])[:COLUMNS_MAX]
@@ -74,7 +74,7 @@ class Columns:
         visits_max = _VISITS_PER_COLUMN * len(self._columns) + min(4 * size, _SIZE_VISITS_MAX)
         search = jsonpath.Search(visits_max)
         cells: list[Any] = [obj.metadata.name]
-        characters_left = size + _ROW_CHARS_MAX
+        characters_left = size + _ROW_EXTRA_CHARS_MAX
         for type_, path in self._columns:
             found = search.find(path, document) if path is not None and characters_left > 0 else []
             cell = _cell(type_, found[0], now_ns) if found else None
@@ -112,7 +112,7 @@ def _age(text: str, now_ns: int) -> str:
 
 
 def format_cell_value(value: Any) -> str:
-    """Formats a scalar as Go prints it, a list or an object as JSON, and null as an empty string."""
+    """Formats a scalar like Go's `%v`, a list or an object as JSON, and null as an empty string."""
     if isinstance(value, float) and abs(value) >= 1e6:
         mantissa, _, exponent = f"{Decimal(repr(value)):e}".partition("e")
         return f"{mantissa}e{int(exponent):+03}"

@@ -1,7 +1,7 @@
 """Compiles the OpenAPI schema of a custom resource to a tree of compact nodes, one for each subschema.
 
-Pruning, defaulting and validation walk this tree instead of the protobuf message. To save memory, nodes have
-no descriptions, and equal subtrees are one shared object, even across kinds.
+Pruning, defaulting and validation walk this tree instead of the protobuf message. To save memory, nodes omit
+the keyword `description`, and equal subtrees are one shared object, even across kinds.
 """
 
 from collections.abc import Mapping
@@ -133,12 +133,13 @@ class SchemaNode:
         # None if it has no default. Copy it before adding it to an object.
         self.default: Any = None
         # The size of the default: the number of JSON values in it, plus one for every 32 characters of text.
+        # Copying or validating the default is charged to a work budget by this size.
         self.default_weight = 0
         # The name and node of each property that has a default, or has a descendant with one.
         self.properties_with_defaults: tuple[tuple[str, SchemaNode], ...] = ()
         # Whether any descendant has a default. The node's own default does not count.
         self.has_defaults = False
-        # Whether this node or any descendant has rules.
+        # Whether this node or any descendant has CEL validation rules.
         self.has_rules = False
         self.constraints = NO_CONSTRAINTS
         self.rules: tuple[ValidationRule, ...] = ()

@@ -1,4 +1,4 @@
-"""The API strategy for ClusterRole: its rules for writes, and how it is printed.
+"""The API strategy for ClusterRole: how it is validated and documented. It extends the strategy for Role.
 
 A ClusterRole is a set of RBAC permissions that can be granted in any namespace, or in the whole cluster. The
 base class in `strategy.py` documents each attribute and hook of a strategy.

@@ -33,6 +33,7 @@ _OPAQUE: Final = b".wh..wh..opq"
 # For recognizing parts of a file that are all zeros. A decompressed part has at most PIECE_BYTES.
 _ZEROS: Final = bytes(PIECE_BYTES)
 _HOLE_BYTES_MIN: Final = 1 << 14
+# The file type that `mknod` gets for each type of tar entry.
 _NODE_FILE_TYPES: Final = {
     tar.FIFO: stat.S_IFIFO,
     tar.CHARACTER_DEVICE: stat.S_IFCHR,
@@ -88,12 +89,12 @@ class LayerTree:
     def finish(self) -> dict[str, list[str]]:
         """Sets the directories' times and modes. This comes last, because a mode may forbid writing.
 
-        Returns the paths of the implied directories, and of those that contain whiteouts. The caller saves
-        them with the layer.
+        Returns the paths of the implied directories, and of those that contain whiteouts. `stacks.py` needs
+        them later, to compute the result of merging the image's layers.
         """
         for path, entry in reversed(self._directories.items()):
-            # An unprivileged agent must still be able to read the directories, for example to build a merged
-            # copy of the image's layers.
+            # An unprivileged agent must still be able to read the directories, for example to copy all
+            # layers of the image into one directory.
             os.chmod(self._root + path, entry.mode if self._can_change_owners else entry.mode | 0o500)
             os.utime(self._root + path, ns=_times(entry))
         return {
@@ -249,15 +250,15 @@ class LayerTree:
     def _link(self, path: bytes, entry: TarEntry) -> None:
         target = self._resolve(clean_path(entry.target))
         # The target's file type, or 0 if it is a directory or is not in this layer.
-        kind = 0
+        file_type = 0
         if target.rpartition(b"/")[0] in self._directories and target not in self._directories:
             with contextlib.suppress(FileNotFoundError):
-                kind = stat.S_IFMT(os.lstat(self._root + target).st_mode)
-        if kind:
+                file_type = stat.S_IFMT(os.lstat(self._root + target).st_mode)
+        if file_type:
             if path != target:
                 os.link(self._root + target, self._root + path, follow_symlinks=False)
             self._apply_metadata(
-                self._root + path, entry._replace(kind=tar.SYMLINK) if stat.S_ISLNK(kind) else entry
+                self._root + path, entry._replace(kind=tar.SYMLINK) if stat.S_ISLNK(file_type) else entry
             )
         elif target not in self._skipped_devices:
             raise LayerRejected(

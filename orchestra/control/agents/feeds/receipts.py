@@ -6,8 +6,9 @@ its pods, and the leader first sends a snapshot of the objects that the node nee
 queues the messages for its agent.
 
 A *receipt* is a digest of the resource versions of a node's pods. An agent asks for it in a heartbeat. The
-leader issues it only when it has written all the agent's pod reports, and has sent all updates queued for the
-agent. The agent presents the receipt when it next registers, unless it has had anything to report since.
+leader issues it only when it has stored every pod status that the agent has reported, and has sent all
+updates queued for the agent. The agent presents the receipt when it next registers, unless it has had
+anything to report since.
 
 If the leader then finds the same versions in its cache, it has no status to write and no pod to send.
 Otherwise the agent reports all its pods, and is sent all its pods.
@@ -39,7 +40,7 @@ class Receipts:
     lack a pod although its outbox is empty. That happens in two cases:
 
     - The leader does not send a pod until the node has received the pod's NetworkPolicies.
-    - Shortly after the store was restored from a backup, agents delay pods with PersistentVolumeClaims.
+    - For a while after a restore from a backup, agents do not start pods with PersistentVolumeClaims.
     """
 
     def __init__(self, pods: Informer[core.Pod], may_lack_pods: Callable[[str], bool]) -> None:
@@ -63,7 +64,7 @@ class Receipts:
             session.outbox.send(agent.MasterMessage(receipt=agent.Receipt(id=id_, digest=digest)))
 
     def is_valid(self, register: agent.Register) -> bool:
-        """Whether a registering agent's receipt matches its node's current pods, and it has all of them."""
+        """Whether a registering agent's receipt and its count of pods match its node's current pods."""
         node = register.name
         return (
             register.receipt == self._digest(node)

@@ -4,8 +4,8 @@ Only a node knows the connections that pass through it, so the scale-to-zero con
 every node before it scales a workload down. A *survey* is one such round of queries and reports. It covers
 the Services of many workloads at once. Services are named `NAMESPACE/NAME`, and workloads by their uid.
 
-If a survey finds a workload idle, the controller marks its endpoints as not ready, and requests a second
-survey. It scales down only if that one confirms that no connection has arrived in between.
+If a survey finds a workload idle, the controller marks the workload's endpoints as not ready, and requests a
+second survey. It scales down only if that one confirms that no connection has arrived in between.
 """
 
 import asyncio
@@ -47,8 +47,9 @@ class IdleSurveys:
     """Queues the workloads' requests, and runs one survey at a time.
 
     `service_use` is the link to the node agents: it has a send queue (*outbox*) for each connected agent,
-    and calls its `on_report` with their answers. `serving_nodes` is the set of nodes that must answer, which
-    the caller keeps current. `on_result` is called with a workload's uid when its result is ready.
+    and calls its `on_report` with their answers. `serving_nodes` are the nodes that are ready or whose agent
+    is restarting. All of them must answer, and the caller keeps the set current. `on_result` is called with a
+    workload's uid when its result is ready.
     """
 
     def __init__(
@@ -95,8 +96,8 @@ class IdleSurveys:
             if not services:
                 continue
             outboxes = self._service_use.agent_outboxes()
-            # `silent` are the nodes that give no answer. With any of them, the controller does not scale
-            # down, and asks again later. So the survey is skipped if a node is not even connected.
+            # `silent` are the nodes that give no answer. If there are any, the controller ignores the idle
+            # time, and asks again later. So the survey is skipped if a node is not even connected.
             silent = sorted(self._serving_nodes - outboxes.keys())
             if not silent:
                 silent = await self._run_survey(outboxes, list(services))

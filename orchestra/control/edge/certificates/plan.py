@@ -28,8 +28,8 @@ The module `rate_limits` defines these limits:
   authority asks to renew every new certificate at once.
 
 A renewal is "due" once the newest certificate for a set of hosts is a third into its lifetime. By then Let's
-Encrypt allows another duplicate, so only `validation_limit` can delay such a renewal, and no other limit.
-That time is stored as the `until` of the record of `duplicate_limit`.
+Encrypt allows another duplicate, so `validation_limit` is the only rate limit that can delay such a renewal.
+The time at which it becomes due is stored as the `until` of the record of `duplicate_limit`.
 """
 
 import zlib
@@ -153,6 +153,7 @@ def record_renewal_time(
     recorded = records.get(renewal_key(current))
     if recorded is not None and recorded.is_demanded == is_suggested:
         is_close = abs(recorded.until - until) <= current.lifetime // 100 + 1
+        # A small change is still recorded if it means that the time to renew has now arrived.
         if is_close and (recorded.until <= now or until > now):
             return {}
     record = StateRecord(
@@ -271,10 +272,11 @@ def plan_order(wanted: WantedCertificate, records: Records, now: int) -> OrderPl
                 )
         if current is not None:
             renewal = records.get(renewal_key(current), EMPTY_RECORD).until or renewal_time(current)
-            is_current = now < renewal and current.issuer == wanted.issuer
-            if is_current and current.hosts == wanted.hosts:
+            needs_no_renewal = now < renewal and current.issuer == wanted.issuer
+            if needs_no_renewal and current.hosts == wanted.hosts:
                 return OrderPlan(next_at=renewal)
-            if is_current and ready <= current.hosts <= wanted.hosts:
+            # The certificate lacks only hosts that cannot be ordered now.
+            if needs_no_renewal and ready <= current.hosts <= wanted.hosts:
                 return OrderPlan(next_at=min([renewal, *retry_times]), problems=problems)
             drop_hosts_at = current.expires - current.lifetime // 10
             if (current.hosts & wanted.hosts) - ready and now < drop_hosts_at:
@@ -296,11 +298,11 @@ def has_failed(wanted: WantedCertificate, records: Records) -> bool:
 
 
 def record_order_start(
-    wanted: WantedCertificate, hosts: Sequence[str], key: str, records: Records, now: int
+    wanted: WantedCertificate, hosts: Sequence[str], private_key: str, records: Records, now: int
 ) -> RecordChanges:
     """Records a new order, and charges it to every rate limit that may apply.
 
-    key: the certificate's private key, encrypted. Unlike elsewhere in this module, it is no key of a record.
+    private_key: the certificate's private key, encrypted.
     """
     needed = dict.fromkeys(
         (*_issuing_limits(wanted, hosts, records, now), rate_limits.duplicate_limit(hosts))
@@ -310,13 +312,14 @@ def record_order_start(
         records.get(order_wait_key(wanted), EMPTY_RECORD), _renewal_requested_at(wanted, hosts, records)
     ):
         changes[order_wait_key(wanted)] = None
-    return changes | {wanted.order_key: StateRecord(since=now, keep=now + WEEK, names=tuple(hosts), key=key)}
+    order = StateRecord(since=now, keep=now + WEEK, names=tuple(hosts), key=private_key)
+    return changes | {wanted.order_key: order}
 
 
 def record_issued(
     wanted: WantedCertificate, current: CurrentCertificate, records: Records, now: int
 ) -> RecordChanges:
-    """Records the end of an order whose certificate is in the Secret. Its validations are refunded."""
+    """Records the end of an order whose certificate is in the Secret, and refunds `validation_limit`."""
     order = records[wanted.order_key]
     changes = rate_limits.refund(records, list(map(rate_limits.validation_limit, order.names)), order.since)
     key = rate_limits.duplicate_limit(order.names).key
@@ -333,7 +336,8 @@ def _next_wait(
 ) -> StateRecord:
     """Returns the wait after one more failure. `steps` has the duration for each consecutive failure."""
     seconds = min(steps[min(before.failures, len(steps) - 1)], longest)
-    return StateRecord(now, now + seconds + WEEK, until=now + seconds, failures=before.failures + 1, text=why)
+    until = now + seconds
+    return StateRecord(since=now, keep=until + WEEK, until=until, failures=before.failures + 1, text=why)
 
 
 def record_order_failure(
@@ -356,7 +360,7 @@ def record_order_failure(
         steps = _HOST_WAITS if addresses else _UNRESOLVED_WAITS
         wait = _next_wait(records.get(host_wait_key(host), EMPTY_RECORD), steps, why, now, longest)
         changes[host_wait_key(host)] = replace(wait, names=tuple(addresses))
-        # The authority counts the failure now, not when the order began.
+        # The authority counts the failure now, so move the charge from the order's start to the current time.
         limit = rate_limits.validation_limit(host)
         refunded = rate_limits.refund(records, [limit], order.since).get(limit.key, records.get(limit.key))
         changes |= rate_limits.charge({limit.key: refunded or EMPTY_RECORD}, [limit], now)

@@ -37,8 +37,8 @@ class QuantityValue(Opaque):
     type_name = QUANTITY.name
     # The exact amount, in billionths.
     nanos: int
-    # Whether it is written as an integer, which Kubernetes' `isInteger()` requires. That depends on the
-    # notation and not only on the amount: `1.5k` qualifies, but `1.0`, `1000m` and `1.5Gi` do not.
+    # Whether the place value of its last digit is an integer, which Kubernetes' `isInteger()` requires.
+    # `1.5k` qualifies, but `1.0` and `1000m` do not. A binary suffix after a fraction (`1.5Gi`) never does.
     is_whole: bool = field(compare=False)
 
     def is_integer(self) -> bool:
@@ -67,8 +67,8 @@ class Semver(Opaque):
 
 
 def _parse_quantity(text: str) -> QuantityValue:
-    # The parser caches its input, so keep huge strings from it. A truncated string is still one character too
-    # long, and is refused.
+    # `parse_quantity` has an LRU cache, which must not keep huge strings in memory. A truncated string is
+    # still one character too long, and is refused.
     nanos = quantity.parse_quantity(text[: quantity.LENGTH_MAX + 1]).nanos
     number = text[: len(text) - len(text.lstrip("+-.0123456789"))]
     # `step` is the same text with its last digit set to 1 and all others to 0: `0.01k` for `1.25k`, and `0.1`

@@ -5,7 +5,8 @@ plane server). The gRPC services in `api/grpc/security` and the signer of Certif
 module. A method changes credentials by passing a function `plan` to the cache's `change_credentials`. `plan`
 reads the cache and returns (credentials to write, credentials to remove), and is run again after a conflict.
 
-A credential stores only the ID and the hash of its bearer token. A node's credential has two further fields:
+A credential has a public key, a bearer token, or both. Of a token, only the ID and the hash are stored. A
+node's credential has a public key, and two further fields:
 
 - `token` is the ID of the join token that the node used.
 - `version` records which of the cluster's CA certificates the node has stored. It is empty until the node
@@ -141,7 +142,7 @@ class CredentialManager:
             if any(each.id == new.id for each in before):
                 return (), ()
             used = self._token_after_use(token)
-            # Whether another machine has just joined under this name, and has not reported since.
+            # Whether another machine has just joined under this name, and has not set its `version` yet.
             is_reserved = any(
                 not each.version and each.created_seconds > new.created_seconds - _NAME_RESERVATION_SECONDS
                 for each in before

@@ -89,6 +89,7 @@ def _compare(compare: Compare) -> rpc.Compare:
     return message
 
 
+# For each target of a comparison: the field of `rpc.Compare` that holds the value to compare with.
 _OPERANDS: Mapping[CompareTarget, str] = {
     CompareTarget.VERSION: "version",
     CompareTarget.CREATE: "create_revision",
@@ -115,7 +116,10 @@ def event(message: kv.Event) -> Event:
     before = key_value(message.prev_kv) if message.HasField("prev_kv") else None
     if message.type == kv.Event.DELETE:
         # In a delete event, etcd sets only the key and the mod revision, which is that of the deletion.
-        return Event(_DELETE, KeyValue(message.kv.key, b"", 0, message.kv.mod_revision, 0), before)
+        deleted = KeyValue(
+            message.kv.key, value=b"", create_revision=0, mod_revision=message.kv.mod_revision, version=0
+        )
+        return Event(_DELETE, deleted, before)
     return Event(_PUT, key_value(message.kv), before)
 
 

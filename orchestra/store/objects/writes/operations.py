@@ -4,10 +4,11 @@ The verbs in `verbs/` build these requests. `chain.py` calls their methods in th
 between: `set_defaults`, `prepare`, `violations`, `warnings`, `storage_error`, `commit`.
 
 A request has the new object `obj`, the stored object `old`, and `removes`, which is whether the write deletes
-the object from the store. A write is "strict" if its caller sets `write_options.strict`, as the REST API
-always does. It is validated exactly as in Kubernetes; `strict.py` has the checks that only such writes get.
-Other writes, such as those through Orchestra's own gRPC API, get only a warning for some mistakes that
-earlier releases accepted.
+the object from the store.
+
+A write is "strict" if its caller sets `write_options.strict`, as the REST API always does. It is validated
+exactly as in Kubernetes, and the imported module `strict` has the extra steps for that. Other writes, such as
+those through Orchestra's own gRPC API, get only a warning for some mistakes that earlier releases accepted.
 
 An object's metadata.managedFields are stored as compressed bytes, called a "pack". A request has the updated
 pack in `packed_managed_fields`. `recording.attach_pack(new, old, pack)` puts it into the metadata of `new`.
@@ -97,9 +98,9 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        # The resource in the request's API version, or None if the kind is stored in that version.
+        # The API resource that the request addresses, or None if that is the version which the store has.
         resource = self.write_options.view
-        # This converts between the two versions, and has the extra validation rules of the request's version.
+        # This converts between that version and the stored one, and has the former's extra validation rules.
         converter = None if resource is None else resource.view
         return [] if converter is None else converter.violations(self.obj, self.old)
 
@@ -189,7 +190,7 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
 
 
 class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
-    """A faster `UpdateWrite` for a status that changes a pod's phase. The verb `report_status` uses it.
+    """A faster `UpdateWrite` for a reported pod status that changes the pod's phase.
 
     `obj` is a copy of `old` with the new status. So it need not be compared with `old`, or copied again.
     """

@@ -155,7 +155,7 @@ class MemberElection:
         await asyncio.shield(self._changes)
 
     def update(self) -> None:
-        """Recomputes `leader`, and ends this master's term if it has lost the Raft leadership or the key."""
+        """Recomputes `leader`. Ends this master's term if it has stopped leading or LEADER_KEY changed."""
         member = self._member
         kvs = member.machine.range(Range(LEADER_KEY)).kvs
         key = kvs[0] if kvs else None
@@ -176,7 +176,7 @@ class MemberElection:
             self.notify()
 
     def notify(self) -> None:
-        """Wakes all waiters, so that they check their conditions again."""
+        """Wakes `won`, `changed` and `_campaign`, so that they check their conditions again."""
         changes, self._changes = self._changes, asyncio.get_running_loop().create_future()
         changes.set_result(None)
 
@@ -204,7 +204,7 @@ class MemberElection:
         )
         value = {"name": member.name, "address": member.api_address, "term": raft_term}
         put = Put(LEADER_KEY, json.dumps(value, sort_keys=True).encode())
-        result = await member.propose_once(encode(Txn((unchanged,), (put,))))
+        result = await member.propose_once(encode(Txn(compare=(unchanged,), success=(put,))))
         assert isinstance(result, TxnResult)
         if result.succeeded and member.leading_term == raft_term:
             self._term = MemberTerm(raft_term, result.revision)

@@ -1,9 +1,9 @@
 """Enforces containers' memory limits where the kernel has no memory controller, as on a Raspberry Pi.
 
 The spawner is the parent process of the node's containers, and a `SpawnedProcess` is the main process of one
-of them. With this module, the spawner measures what a container's processes (its "members") use, and kills a
-container that is over its limit as the OOM killer would. It counts what the kernel cannot drop: anonymous
-memory, shared memory and swap. It does not count cached files, or addresses that are only reserved.
+of them. With this module, the spawner measures what a container's processes use, and kills a container that
+is over its limit as the OOM killer would. It counts what the kernel cannot drop: anonymous memory, shared
+memory and swap. It does not count cached files, or addresses that are only reserved.
 
 Reading every process is too slow to do often. So the machine's total of anonymous and shared memory is
 polled, and the processes are only measured when that total has grown by enough to take a container over its
@@ -25,7 +25,7 @@ _POLL_S = 0.2
 _MEASURE_S = 5.0
 # The smallest growth of the total, in bytes, that causes a measurement. Otherwise a container that stays just
 # below its limit would cause one at every change.
-_GROWTH_MIN = 4 << 20
+_GROWTH_BYTES_MIN = 4 << 20
 
 
 def _sum_fields(text: str, *names: str) -> int:
@@ -84,7 +84,7 @@ def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = (
 
 
 def processes_in(group: str, members: Mapping[SpawnedProcess, list[int]]) -> dict[SpawnedProcess, list[int]]:
-    """Selects the containers that are in this cgroup, which is a pod's or a container's."""
+    """Selects the containers in this pod's or container's cgroup. `members` has each container's pids."""
     # `process.pod` and `process.group` are the names of its pod's cgroup and of its own.
     return {process: pids for process, pids in members.items() if group in (process.pod, process.group)}
 
@@ -106,7 +106,7 @@ class MemoryWatch:
         return [self._poll_at - time.monotonic()] if limits else []
 
     def measure_soon(self) -> None:
-        """Forgets the last measurement, because there is a new container or a new limit."""
+        """Makes the next poll measure the processes, because there is a new container or a new limit."""
         self._measure_at = 0.0
 
     def over_limit(
@@ -141,7 +141,7 @@ class MemoryWatch:
                 victims.append(_oom_victim(in_group, limit))
                 del candidates[victims[-1]]
         self._lowest_total = total
-        self._headroom = max(headroom, _GROWTH_MIN)
+        self._headroom = max(headroom, _GROWTH_BYTES_MIN)
         self._measure_at = now + _MEASURE_S
         return victims
 

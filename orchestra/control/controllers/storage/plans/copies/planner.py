@@ -3,10 +3,10 @@
 Users can request "tasks": to move the volume to another node, to take a snapshot, or to restore one. A volume
 may also have a replica, a periodic copy on a second node, to which it fails over if its own node is lost.
 
-The volume copy controller calls `plan`, which is pure, with the volume's current state (`VolumeObserved`). In
-order of priority, a step belongs to a failover, to the clean-up of outdated data on nodes, to a task, or to
-the periodic replication. The step `Wait` means that there is nothing to do until the time `until_ns`. If that
-is None, there is nothing to do until the volume's state changes.
+The volume copy controller calls `plan`, which is pure, with the volume's current state (`VolumeObserved`). It
+asks four planners for a step, in order of priority: for a failover, for the clean-up of outdated data on
+nodes, for a task, and for the periodic replication. The step `Wait` means that there is nothing to do until
+the time `until_ns`. If that is None, there is nothing to do until the volume's state changes.
 
 Three rules keep the data safe:
 
