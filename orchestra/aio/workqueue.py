@@ -1,7 +1,7 @@
 """The queue of object keys that a controller has to reconcile. It is modeled on client-go's workqueue.
 
-A key is in the queue at most once, and is processed by one worker at a time. So many changes to an object
-while its key waits cause one reconciliation, and a change during the reconciliation causes one more.
+A key is in the queue at most once, and is processed by one worker at a time. All changes to an object while
+its key waits therefore cause one reconciliation, and a change during the reconciliation causes one more.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ class WorkQueue(Generic[K]):
         # `_ready`.
         self._backlog: dict[K, None] = {}
         self._is_paused = False
-        # How many keys `get()` has returned.
+        # How many keys `get()` has returned. It decides when it is the backlog's turn.
         self._taken = 0
         # The keys between `get()` and `done()`, and the subset that was added again in that time.
         self._processing: set[K] = set()

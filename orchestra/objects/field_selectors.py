@@ -38,8 +38,8 @@ class _FieldReader(NamedTuple):
     steps: tuple[str, ...] = ()
 
 
-# The names that Kubernetes accepts in selectors although no single-valued field has that path, by kind and
-# name. For example, `spec.host` is an alias of `spec.nodeName`.
+# Kubernetes accepts a few names in selectors that are not the path of a single-valued field. For example,
+# `spec.host` is an alias of `spec.nodeName`. This maps (kind, such a name) to its reader.
 _DERIVED: Final = {
     ("Event", "source"): _FieldReader(lambda event: (event.source.component or event.reportingComponent,)),
     ("Job", "status.successful"): _FieldReader(lambda job: (str(job.status.succeeded),)),
@@ -165,7 +165,7 @@ class FieldSelector:
     def required_substrings(self, message_type: type[Message]) -> list[str]:
         """Returns strings that appear verbatim in the stored bytes of every matching object.
 
-        A list can skip objects that lack them without decoding. Raises: BadRequest as check() does.
+        A list request can skip objects that lack them without decoding. Raises: BadRequest as check() does.
         """
         object_type: Any = message_type
         return [
@@ -247,6 +247,7 @@ def _parse_requirement(term: str, text: str) -> FieldRequirement:
 
 
 def _unescaped(value: str, text: str) -> str:
+    """Resolves the backslash escapes in a value. `text` is the whole selector, for error messages."""
     if "\\" not in value and "=" not in value:
         return value
     plain = ""

@@ -1,8 +1,8 @@
 """etcd's Watch service, which multiplexes many watches on one bidirectional gRPC stream.
 
 Each stream has two tasks. One reads the client's requests, and creates and cancels watches. The other writes
-all responses, and serves the watches that have events in turn. A watch is only a position in the store's
-history, so no events are buffered for a client that reads slowly.
+all responses, going round-robin through the watches that have events. A watch is only a position in the
+store's history, so no events are buffered for a client that reads slowly.
 
 A progress notification is a response without events. It promises that the client has received all events up
 to the revision in its header.
@@ -230,11 +230,13 @@ class _WatchStream:
             reason = WATCH_DUPLICATE_ID
         else:
             try:
-                # The RBAC permission that the caller needs for these keys. CALLER is a context variable with
-                # the authenticated client of this call.
-                right = right_to("watch", key, request.range_end)
-                await CALLER.get().require(right)
-                first_readable = await first_readable_revision(self._store, right, request.start_revision)
+                # CALLER is a context variable with the authenticated client of this call.
+                permission = right_to("watch", key, request.range_end)
+                await CALLER.get().require(permission)
+                first_readable = await first_readable_revision(
+                    self._store, permission, request.start_revision
+                )
+                # Counts the watch against the user's limit of open streams, until `release` is called.
                 release = CALLER.get().count_stream()
             except (Denied, TooManyRequests) as error:
                 reason = status_of_api_error(error).text

@@ -1,8 +1,9 @@
 """The flags of `orchestra master` for unattended node reboots, pod rebalancing, and the node autoscaler.
 
 That command runs a control plane server. The node autoscaler runs a user's program, the provider, to add and
-remove machines. A "shape" is a type of machine that the provider can add, like a node group. The file of
---node-shapes says of each whether it is "removable": whether the autoscaler may remove its unneeded nodes.
+remove machines. A "shape" is a type of machine that the provider can add, like a node group. If the file of
+--node-shapes marks a shape as "removable", the autoscaler may remove unneeded nodes of that shape.
+
 `master_flags.py` includes these flags. The parameter `options` has an attribute with the value of each flag.
 """
 

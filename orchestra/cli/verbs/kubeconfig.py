@@ -43,8 +43,9 @@ async def write_kubeconfig(session: Session) -> int:
         local_master=first_server if is_loopback(first_server) else "",
         # The context from which this command's token was taken, if any.
         context=context_name if context.token and context.token == credentials.token else "",
-        # With --direct, the entries name only the first master. --master gives the masters' addresses.
+        # With --direct, kubectl connects straight to the first master, without a forwarder or load balancer.
         direct=options.direct,
+        # The masters' addresses, if the user has given them with --master.
         masters=tuple(masters) if options.master else (),
     )
     # `built.notes` are sentences for the user about where the kubeconfig works, and what it depends on.

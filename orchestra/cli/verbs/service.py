@@ -58,8 +58,8 @@ def program_path_for_service(started_as: str) -> str:
     `DIR/current/bin`. The service then runs the new version after an upgrade.
     """
     match Path(started_as).resolve().parts:
-        case (*home, "releases", _, "bin", name) if Path(*home, "current").is_symlink():
-            return str(Path(*home, "current", "bin", name))
+        case (*install_dir, "releases", _, "bin", name) if Path(*install_dir, "current").is_symlink():
+            return str(Path(*install_dir, "current", "bin", name))
     return os.path.abspath(started_as)
 
 
@@ -154,11 +154,11 @@ def _supervise(session: Session) -> int:
     os.execv(command[0], command)
 
 
-def _subcommand(name: str, summary: str, process: Callable[[Session], int], *flags: Flag) -> Command:
+def _subcommand(name: str, summary: str, handler: Callable[[Session], int], *flags: Flag) -> Command:
     example = f"# For this machine's agent\norchestra service {name} agent"
-    # With `run_standalone`, the function is called outside any event loop.
+    # With `run_standalone`, the handler is called outside any event loop.
     return Command(
-        f"service {name}", summary, "master|agent [options]", flags, example, run_standalone=process
+        f"service {name}", summary, "master|agent [options]", flags, example, run_standalone=handler
     )
 
 

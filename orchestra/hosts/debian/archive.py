@@ -46,6 +46,7 @@ class DebianArchive:
     """Debian's archive or a mirror of it. The security fixes are at the same URL, followed by `-security`."""
 
     url: str = field(default_factory=lambda: (os.environ.get(_MIRROR_VARIABLE) or _DEFAULT_URL).rstrip("/"))
+    # The public keys that are trusted to sign InRelease.
     keys: Sequence[RSAPublicKey] = DEBIAN_KEYS
 
     async def find(self, names: Sequence[str], arch: str, workspace: BuildWorkspace) -> list[Package]:
@@ -66,7 +67,7 @@ class DebianArchive:
         """Returns the verified and decompressed package index (the file Packages) of a suite."""
         release_url = f"{url}/dists/{suite}/InRelease"
         folder = f"main/binary-{arch}"
-        # `release` is None unless one of the keys has signed the file. `field` reads a "Name: value" line.
+        # `release` is the text of the file, or None unless one of the keys has signed it.
         release = signed_text(await _get(release_url, _RELEASE_BYTES_MAX), self.keys)
         if release is None or packages.field(release, "Codename") != suite:
             raise OrchestraError(f"{_redacted(release_url)} lacks Debian's signature for {suite}")

@@ -23,8 +23,8 @@ from orchestra.images.workspace import BuildWorkspace
 # Matches the start of a line. Group 1 is the option, if any. Group 2 is the first word after it, which may be
 # a path. It excludes a leading `file://`, and the `name @` of a requirement such as `name @ ./name.whl`.
 _LINE: Final = re.compile(r"\s*(--[\w-]+|-\w)?[\s=]*(?(1)|(?:[^\s#]+\s*@\s*)?)(?:file:(?://)?)?([^\s;#\[]+)")
-_INCLUDES: Final = ("-r", "--requirement", "-c", "--constraint")
-_LINKS: Final = ("-f", "--find-links")
+_INCLUDE_OPTIONS: Final = ("-r", "--requirement", "-c", "--constraint")
+_FIND_LINKS_OPTIONS: Final = ("-f", "--find-links")
 
 
 def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
@@ -50,11 +50,10 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
             raise BuildError(
                 f"{file}: `{line.strip()}` installs from a folder; name a wheel of it (`pip wheel` makes one)"
             )
-        if option in _INCLUDES and os.path.isfile(path):
+        if option in _INCLUDE_OPTIONS and os.path.isfile(path):
             yield from inputs_of(path, start, seen)
-        elif option in _LINKS and os.path.isdir(path):
-            # List all files in the folder, even those that an ignore file excludes from images. `target`
-            # would be their folder in the image, but they are not copied there.
+        elif option in _FIND_LINKS_OPTIONS and os.path.isdir(path):
+            # With these arguments, `entries_of` lists all files, even those that an ignore file excludes.
             found_there = entries_of(path, target="", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
@@ -78,13 +77,13 @@ def for_pip(file: Path, workspace: BuildWorkspace, ancestors: frozenset[Path] = 
         found = _LINE.match(line)
         if found and os.path.exists(file.parent / found[2]):
             path = file.parent / found[2]
-            if found[1] in _INCLUDES:
+            if found[1] in _INCLUDE_OPTIONS:
                 copy = for_pip(path, workspace, ancestors | {file.resolve()})
                 if copy != path:
                     needs_copy = True
                 path = copy
             # A copy is in another folder, so its relative paths have to be rewritten.
-            if found[1] in _INCLUDES + _LINKS:
+            if found[1] in _INCLUDE_OPTIONS + _FIND_LINKS_OPTIONS:
                 line = f"{found[1]} {shlex.quote(path.as_posix())}{line[found.end() :]}"
         lines.append(line)
     return write_lines(workspace.new_path() / file.name, lines) if needs_copy else file

@@ -30,7 +30,8 @@ _TOKEN: Final = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*+\]?|[()|]", re.DOTALL)
 def literal_start(pattern: str) -> str:
     """Returns the text before a pattern's first metacharacter.
 
-    When rules are sorted by precedence, this text counts as the path of the pattern's rule.
+    When rules are sorted by precedence, this text counts as the path of the pattern's rule. Unlike with
+    `literal_prefix`, a match need not begin with it: for `/ab|/c`, it is "/ab".
     """
     start = _LITERAL_START.match(pattern)
     assert start is not None
@@ -64,7 +65,7 @@ def literal_prefix(pattern: str) -> str:
 
 
 def printable_prefix(path: str) -> str:
-    """Returns the beginning of a literal path, up to its first control character."""
+    """Returns a literal path up to its first control character, as the prefix for widening its rule."""
     prefix = path[:PREFIX_CHARS_MAX]
     return next((prefix[:index] for index, each in enumerate(prefix) if not each.isprintable()), prefix)
 

@@ -9,11 +9,11 @@ from typing import Final
 from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.pb import core
 
-# The node label for the kind of network that the agent can give to pods. Agents of version 0.3.0 do not set
-# it.
+# The node label for the kind of network that the agent can give to pods. Version 0.3.0 does not set it.
 NETWORK_LABEL: Final = "orchestra.dev/network"
 # The label's values. With PODS and VXLAN, each pod has its own IP address. With VXLAN, other nodes can reach
-# that address only through a VXLAN tunnel. With HOST, pods share the node's network.
+# that address only through a VXLAN tunnel. With HOST, all pods use the node's network, even those that do not
+# set `hostNetwork`.
 PODS = "pods"
 VXLAN = "vxlan"
 HOST = "host"
@@ -28,7 +28,7 @@ USER_NAMESPACE: Final = "UserNamespace"
 # The message of PodNetwork contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
 # The message of a node that has no pod network because its agent runs as an ordinary user. Agents after
-# version 0.4.0 prefer a more specific message if they have one.
+# version 0.4.0 instead report why they could not create a user or network namespace, if they know.
 NOT_ROOT: Final = "the agent does not run as root"
 # This node condition is True while the node can enforce network policies. Agents of version 0.4.0 lack it.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"

@@ -82,6 +82,7 @@ class Validator:
         # embedded resources (x-kubernetes-embedded-resource).
         self.duplicates: list[SchemaFault] = []
         self.embedded_errors: list[Violation] = []
+        # Tells whether an update has left a value unchanged.
         self._comparison = comparison
         # The number of faults, including those beyond FAULTS_MAX that `faults` does not hold.
         self._fault_count = 0
@@ -94,8 +95,7 @@ class Validator:
         count_before = self._fault_count
         kind = type(value)
         if kind is int and not INTEGER_MIN <= value <= INTEGER_MAX:
-            # A whole number beyond 64 bits counts as a float, because Go clients cannot read it as an
-            # integer.
+            # A whole number beyond 64 bits counts as a float: Go clients cannot read it as an integer.
             value = normalize_number(value)
             kind = float
         if kind not in node.python_types and node.python_types:
@@ -131,8 +131,7 @@ class Validator:
         is_whole = kind is float and value.is_integer() and abs(value) <= EXACT_FLOAT_MAX
         if (value is None and node.nullable) or (is_whole and int in node.python_types):
             return
-        has_known_format = format_check(node.constraints.format) is not None
-        if value is not None and kind not in (str, list) and has_known_format:
+        if value is not None and kind not in (str, list) and _is_known_format(node.constraints.format):
             # Here Kubernetes' message names the format as the expected type, and the Go type of the value.
             self._add(
                 wrong_type_fault(
@@ -147,8 +146,7 @@ class Validator:
         properties = node.properties
         map_values = node.map_values
         self._spend(len(value))
-        # The schema has `additionalProperties: false`. It then cannot have `properties`, so no key is
-        # allowed.
+        # With `additionalProperties: false`, a schema cannot have `properties`, so no key is allowed.
         if node.allows_additional is False:
             for key in value:
                 self._add(
@@ -160,6 +158,7 @@ class Validator:
                 if child is None:
                     continue
                 kind = type(item)
+                # Fast path: a string or boolean of the right type and without constraints is valid.
                 if (
                     (kind is str or kind is bool)
                     and child.constraints is NO_CONSTRAINTS
@@ -222,6 +221,7 @@ class Validator:
                 )
 
     def _check_constraints(self, constraints: Constraints, value: Any, link: PathLink) -> None:
+        # `constraints.negated` is the schema under the keyword `not`.
         kind = type(value)
         if value is not None and (
             constraints.anyOf or constraints.oneOf or constraints.allOf or constraints.negated
@@ -244,8 +244,7 @@ class Validator:
         if constraints.enum:
             key = hashable_key(value)
             if type(key) is tuple:
-                # The value is an object, a list or a boolean, and `key[0]` is its JSON text. Charge by
-                # length.
+                # The value is an object, a list or a boolean, and `key[0]` is its JSON text.
                 self._spend(len(key[0]) // 16)
             if key not in constraints.enum_keys:
                 self._add(SchemaFault(link, NOT_SUPPORTED, value, constraints.enum))
@@ -347,6 +346,10 @@ class _DottedMapKey(str):
     """
 
     __slots__ = ()
+
+
+def _is_known_format(name: str) -> bool:
+    return format_check(name) is not None
 
 
 def _with_bracketed_keys(link: PathLink) -> PathLink:

@@ -24,10 +24,10 @@ DOCS = {
     "ServiceCIDRSpec": {"": "The range.", "cidrs": "One range, or an IPv4 and an IPv6 range."},
 }
 # Unlike Kubernetes, Orchestra keeps the cluster's other network settings in annotations of the default
-# ServiceCIDR, whose name is `ranges.KUBERNETES`. This maps each annotation to a parser that raises
-# ValueError.
+# ServiceCIDR, which is named "kubernetes" (`ranges.KUBERNETES`). This maps each annotation to a parser that
+# raises ValueError for an invalid value.
 #   POD_CIDRS        the ranges of pod addresses, such as 10.244.0.0/16, separated by commas
-#   POD_CIDR_LIMITS  how far Orchestra may widen a pod range that is used up, such as to 10.192.0.0/10
+#   POD_CIDR_LIMITS  the widest ranges, such as 10.192.0.0/10, to which used-up pod ranges may grow
 #   DOMAIN           the cluster's DNS domain
 #   POOL             the address pool for LoadBalancer Services
 #   FORMER_POOL      earlier values of POOL, kept while Services still have addresses from them

@@ -20,7 +20,7 @@ from orchestra.store.objects.encoding import encode_for_storage
 class Reservation:
     """A key that a write sets together with its object.
 
-    The write fails if another write set the key first.
+    The write fails if another write has created or changed the key in the meantime (see `revision`).
     """
 
     key: bytes

@@ -22,7 +22,7 @@ _FIRST_SLICE_ENTRIES = 256
 
 
 def size_of(entries: Sequence[Entry]) -> int:
-    """Returns the size of entries in bytes, as the limits count it."""
+    """Returns the size of entries in bytes, as `RaftLog.slice` counts it against `bytes_max`."""
     return sum([len(entry.data) for entry in entries]) + ENTRY_OVERHEAD_BYTES * len(entries)
 
 
@@ -47,8 +47,9 @@ class RaftLog:
         first_index - 1 <= durable <= last_index
 
     `commit` and `applied` may exceed `durable`, because a majority can persist an entry before this member
-    does. Between `begin_install` and `finish_install`, the other indexes are already set as if the snapshot
-    were stored, but `applied` still describes the old state machine and is below `first_index - 1`.
+    does. Between `begin_install` and `finish_install`, `first_index`, `commit` and `durable` are already set
+    as if the snapshot were stored. But `applied` still describes the old state machine, and is below
+    `first_index - 1`.
     """
 
     __slots__ = (
@@ -179,7 +180,7 @@ class RaftLog:
                 self._configurations.append((entry.index, decode_configuration(entry.data)))
 
     def extend_normal(self, entries: list[Entry]) -> None:
-        """Appends entries of which none is a configuration. It is faster than `extend`."""
+        """Like `extend`, but faster. The caller guarantees that no entry is a configuration."""
         self._entries.extend(entries)
 
     def truncate(self, index: int) -> None:

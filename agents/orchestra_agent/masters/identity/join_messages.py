@@ -19,7 +19,7 @@ class JoinArguments(NamedTuple):
     # The public id of the join token, or the masters' addresses if there is no token. The subprocess saves it
     # in `data_dir`. After a restart, the agent compares it with its settings to detect a new token.
     joined_by: str
-    # If true, the master must run on this machine, as root or as the agent's user.
+    # If true, the join fails unless the master runs on this machine, as root or as the agent's user.
     only_own_master: bool
 
 

@@ -50,7 +50,7 @@ async def ask(resolver: Resolver, question: DnsQuestion) -> ResolverReply:
     for edns in (True, False):
         query = messages.encode_query(question, int.from_bytes(os.urandom(2)), edns=edns)
         reply = await _over_udp(resolver, question, query)
-        # A resolver without EDNS refuses the query with one of these codes, and is asked again without it.
+        # A resolver that does not support EDNS replies with one of these codes. Ask it again without EDNS.
         if reply.answer.code not in (RCODE.FORMERR, RCODE.NOTIMP):
             break
     return await _over_tcp(resolver, question, query) if reply.truncated else reply

@@ -1,8 +1,9 @@
 """Builds the cluster DNS server's reply to a query that is not in the reply cache. `server.py` calls it.
 
 Names of the cluster are looked up in the zone (`zone.py`), and all others go to the forwarder, which asks the
-machine's resolvers. A reply from the zone or from the forwarder's cache is stored in the reply cache with its
-*dependencies*: the Services, namespaces or IP addresses that it is about. A change to one of them removes it.
+machine's resolvers and has its own cache of their answers. The reply cache holds encoded replies that were
+built from the zone or from the forwarder's cache. Each has *dependencies*: the Services, namespaces or IP
+addresses that it is about. A change to one of them removes the reply.
 """
 
 import asyncio
@@ -104,8 +105,7 @@ class DnsResponder:
                 for each in self._forwarder.without_search_domain(forwarded)
             ):
                 # This is a fully qualified name of the cluster with a search domain of the machine appended.
-                # Pods ask for such names because they try the search list first (ndots:5). They are never
-                # forwarded.
+                # Pods ask for it because they try the search list first (ndots:5). Do not forward it.
                 cached = _NXDOMAIN
             if cached is None:
                 return self._forward(query, aliases, forwarded, limit, client)
@@ -116,9 +116,9 @@ class DnsResponder:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
         self._clear_cache_if_full()
-        # None is a dummy dependency, for an answer that no Service affects. Drop it to save memory, unless it
-        # is the only one: the cache adds a query's length to `size_bytes` once for each dependency, so a
-        # query without any would not count towards the size limit.
+        # The zone gives the dependency None to an answer that no Service affects. Drop it to save memory,
+        # unless it is the only one: the cache adds a query's length to `size_bytes` once for each dependency,
+        # so a query without any would not count towards the size limit.
         if dependencies != {None}:
             dependencies.discard(None)
         # The first two bytes of a message are its id, which differs for each query. A TCP query's key is
@@ -159,7 +159,8 @@ class DnsResponder:
             if not is_alias or question.type in (QTYPE.CNAME, QTYPE.ANY):
                 return aliases, answer, dependencies
             aliases += answer.records
-            question = question._replace(name=answer.records[0].rdata.label.label)
+            cname_target = answer.records[0].rdata.label.label
+            question = question._replace(name=cname_target)
         return [], SERVFAIL, dependencies
 
     def _forward(

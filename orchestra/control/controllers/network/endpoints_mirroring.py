@@ -36,8 +36,7 @@ from orchestra.store.informer import latest
 # as the EndpointSlice controller, because each write of an Endpoints object contains all of its addresses.
 _COOLDOWN_FACTOR = 20
 _COOLDOWN_NS_MIN = 50_000_000
-# This controller may write half as many Endpoints per second as the setting for slices allows. Its token
-# bucket holds the tokens of this many seconds.
+# After an idle period, the rate limiter allows this many seconds' worth of writes at once.
 _BURST_SECONDS = 10
 
 
@@ -54,6 +53,7 @@ class MirroringReconciler:
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("endpoint-slice-mirroring-controller")
         self._now_ns = context.clock.monotonic_ns
+        # Endpoints are written at no more than half the rate that is configured for EndpointSlices.
         self._rate_limiter = TokenBucketLimiter(
             max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS
         )
@@ -114,6 +114,7 @@ class MirroringReconciler:
                 await unless_gone(self._writes.delete(key, endpoints))
             return DONE
         managed = list(filter(is_managed, slices))
+        # `needs_managed_slices` is true for a Service that has a selector and is not an ExternalName.
         if not managed or not needs_managed_slices(service) or service.metadata.HasField("deletionTimestamp"):
             return DONE
         if not is_prepaid:

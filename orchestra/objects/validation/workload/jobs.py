@@ -20,7 +20,7 @@ from orchestra.objects.workloads.indexes import Indexes
 from orchestra.objects.workloads.templates import comparable_pod, same_template
 from orchestra.pb import batch, core
 
-# These two limits keep the lists of indexes in a Job's status within the maximum size of an object.
+# Limits for Indexed Jobs, which keep the lists of indexes in the status within the maximum size of an object.
 _INDEXES_MAX = 100_000
 # For a Job with backoffLimitPerIndex and more than _INDEXES_MAX completions: the maximum of both
 # maxFailedIndexes and parallelism.
@@ -174,9 +174,9 @@ def validate_job_selector(errors: FieldErrors, job: batch.Job) -> None:
     """Checks that the selector matches the template. Without manualSelector, it must be the generated one."""
     selector = job.spec.selector
     labels = dict(job.spec.template.metadata.labels)
-    before = len(errors.violations)
+    violations_before = len(errors.violations)
     validate_label_selector(errors, selector, "spec.selector")
-    if len(errors.violations) > before:
+    if len(errors.violations) > violations_before:
         return
     if job.spec.manualSelector:
         if not job.spec.HasField("selector"):
@@ -191,11 +191,12 @@ def validate_job_selector(errors: FieldErrors, job: batch.Job) -> None:
 
 def validate_job_update(errors: FieldErrors, new: batch.Job, old: batch.Job) -> None:
     """Checks that an update changes no immutable field, and `completions` or the template only as allowed."""
-    new_fields, before = ({field.name: value for field, value in job.spec.ListFields()} for job in (new, old))
+    new_fields = {field.name: value for field, value in new.spec.ListFields()}
+    old_fields = {field.name: value for field, value in old.spec.ListFields()}
     for field in _IMMUTABLE_FIELDS:
-        if new_fields.get(field) != before.get(field):
+        if new_fields.get(field) != old_fields.get(field):
             errors.immutable(f"spec.{field}", new_fields.get(field))
-    if new_fields.get("completions") != before.get("completions"):
+    if new_fields.get("completions") != old_fields.get("completions"):
         if not jobs.is_indexed(new.spec) or jobs.finished_condition(old):
             errors.immutable("spec.completions", new.spec.completions)
         elif new.spec.completions != new.spec.parallelism:

@@ -15,8 +15,8 @@ from orchestra.objects import names
 from orchestra.objects.kinds import KINDS, PERSISTENT_VOLUME, REGISTRY, SECRET
 from orchestra.pb import trust_v1_pb2 as pb
 
-# The limit for added resources. If a backup is restored without its encryption keys, the encrypted objects
-# are unreadable and get deleted. That is one transaction, which can have only a limited number of operations.
+# The limit for added resources. If a backup is restored without its encryption keys, the unreadable objects
+# of all encrypted resources are deleted in one transaction, whose number of operations is limited.
 RESOURCES_MAX: Final = 100
 
 _BUILT_IN: Final = {kind.resource: kind for kind in KINDS}

@@ -1,8 +1,8 @@
 """Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
-The format is that of the Raft snapshots in a data directory: a file header, a "mark", the "machine" in
-chunks, and a digest. The mark (`SnapshotMark`) has the index and term of the last included log entry, and the
-members. The machine is the key-value state machine. An "annex" may follow: a ZIP archive with container
+A backup begins with the "store", in the format of the Raft snapshots in a data directory: a file header, a
+"mark", the key-value state machine in chunks, and a digest. The mark (`SnapshotMark`) has the index and term
+of the last included log entry, and the members. An "annex" may follow the store: a ZIP archive with container
 images and the data of PersistentVolumes (see `orchestra.store.persistence.backup_archive`).
 
 A restore brings back the keys, their earlier revisions, and the etcd-style leases. The restored members form
@@ -51,7 +51,7 @@ from orchestra.store.replication.storage.journal import Journal, encode_snapshot
 
 # The advice at the end of an error message about a damaged backup.
 _REMEDY = "Save another one, or use an older one."
-# `etcdctl snapshot save` pads a backup with zeros to whole pages, and appends the SHA-256.
+# A backup fetched with etcdctl is padded with zeros to a multiple of this size, and ends with its SHA-256.
 _PAGE_BYTES = 512
 _SHA256_BYTES = 32
 _READ_BYTES = 1024 * 1024
@@ -73,7 +73,7 @@ class BackupInfo:
     term: int
     # A digest of the store's contents, without the membership. Backups of equal stores have equal hashes.
     hash: str
-    # The ids of the member that saved the backup. `restore_backup` returns those of the new member.
+    # The ids of the member that saved the backup, and of its cluster. `restore_backup` returns the new ids.
     cluster_id: str
     member_id: str
 
@@ -150,7 +150,7 @@ def write_backup(
     """Writes a backup to a file atomically.
 
     `parts` is the result of `backup_parts`. `items` are the files for the annex, as (name, data, error). The
-    error is "", unless the caller has failed to read that image or volume.
+    error says why the caller could not read that image or volume, or is "". It is saved with the file.
 
     Raises: Damaged, DiskFull, DiskFailed.
     """
