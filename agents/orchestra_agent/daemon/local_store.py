@@ -3,8 +3,8 @@
 A node that boots while no master (control plane server) is reachable starts its pods from this copy.
 `persistence.py` restores the copy and keeps it current. To limit the wear of SD cards, a file is written only
 when its content has changed, and fields that change often, such as readiness, are left out. Writes are
-atomic. The folder has mode 0700, because it contains Secrets. Those are also encrypted, with a key that
-`secret_encryption` finds under the folder's parent directory.
+atomic. The folder has mode 0700, because it contains Secrets. Those are also encrypted. The key is stored
+with the node's credentials, elsewhere in the agent's data directory (`folder.parent`).
 
 Each pod has its own file. Most other files hold a group of objects, such as all Services and EndpointSlices.
 Their format is `Orders`, the protobuf message in which a master sends lists of objects to a node agent.
@@ -40,7 +40,7 @@ _LOOPBACK = "loopback"
 _VOLUMES = "volumes"
 _INGRESS = "proxy"
 _POLICIES = "policies"
-# These files are encrypted whenever they contain a Secret or an ingress route, which may include a TLS key.
+# These files are encrypted whenever they contain a Secret, or Ingress routing data, which may have TLS keys.
 _MAY_BE_ENCRYPTED = (_CONFIGS, _INGRESS)
 _POD_PREFIX = "pod-"
 _TEMPORARY_SUFFIX = ".tmp"
@@ -67,8 +67,8 @@ class StoredState(NamedTuple):
     services: bytes = b""
     # The address ranges of the cluster and its nodes.
     network: bytes = b""
-    # The loopback address that is assigned to each Service. A node uses these instead of cluster IPs if it
-    # cannot give pods their own IP addresses, so that they share the node's network.
+    # The loopback address that is assigned to each Service. Some nodes cannot give pods their own IP
+    # addresses, and run all pods in the host's network. Such a node uses these instead of cluster IPs.
     loopback: bytes = b""
     # The PersistentVolumes and PersistentVolumeClaims.
     volumes: bytes = b""
@@ -130,7 +130,8 @@ class NodeStateStore:
         self._written: dict[str, bytes] = {}
         # By file name: the queued content, a function that returns it, or None to delete the file.
         self._changed: dict[str, bytes | Callable[[], bytes] | None] = {}
-        # The names of the files in the latest `flush`. While it runs, a new file is listed only here.
+        # The names of the files in the latest `flush`. A new file is in neither `_changed` nor `_written`
+        # while it is being written, but `delete_other_pods` has to find it.
         self._last_batch: tuple[str, ...] = ()
         self._wake = asyncio.Event()
         self._writing = asyncio.Lock()

@@ -3,7 +3,7 @@
 That service is Orchestra's gRPC API for reading and writing objects of any kind. A right is a permission such
 as "get this pod", expressed as authorization `Attributes`. Each request passes this module twice:
 
-1. Before the handler runs, access control checks the request's rights. `access_rule_for` tells it which.
+1. Before the handler runs, access control checks the rights that the method's "access rule" returns.
 2. The handler calls `representation_for`. Its result, a "representation", converts the objects of one kind
    between their form in requests and responses and their form in the store.
 
@@ -63,8 +63,8 @@ async def representation_for(objects: ObjectStore, method: str, request: Any) ->
         checked_request, checked_version = checked
         if checked_request is request:
             return CustomRepresentation(objects, checked_version, request)
-    # The CustomResourceDefinition may have just been created through another master. Wait until this master
-    # knows every kind that has been defined so far.
+    # The CustomResourceDefinition may have just been created through another master. `objects.defined` loads
+    # custom kinds into `objects.kinds`. Wait until it has loaded all that have been defined so far.
     await objects.defined.catch_up()
     version = _custom_version(objects.kinds, request)
     if version is None:
@@ -114,9 +114,9 @@ def find_custom_version(kinds: Registry, name: str) -> Resource | None:
     """Returns the served version of a custom kind for any name that kubectl accepts, or None."""
     # First try the fully qualified forms, PLURAL.VERSION.GROUP and KIND.VERSION.GROUP.
     plural_or_kind, _, rest = name[:_NAME_CHARS_MAX].partition(".")
-    version, _, group = rest.partition(".")
-    found = kinds.find(group, version, plural=plural_or_kind) or kinds.named(
-        f"{group}/{version}", kind=plural_or_kind
+    version_name, _, group = rest.partition(".")
+    found = kinds.find(group, version_name, plural=plural_or_kind) or kinds.named(
+        f"{group}/{version_name}", kind=plural_or_kind
     )
     if found is not None and not found.stored.is_built_in:
         return found
@@ -158,7 +158,7 @@ def _no_such_kind(kinds: Registry, request: Any) -> NotFound:
 def _rights_by_name(verb: str, subresource: str | None = None) -> RightsFunction:
     """Returns the rights function for a method whose request names one object.
 
-    If `subresource` is None, the request's own subresource is used.
+    If `subresource` is None, `request.subresource` is used. "" stands for the object itself.
     """
 
     def rights(kind: Kind, request: Any) -> Sequence[Attributes]:

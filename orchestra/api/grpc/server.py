@@ -67,7 +67,7 @@ class ApiServer:
     objects: the store of API objects, which requests read and write on every master.
     info: the master's name and other facts that it reports about itself.
     leader: returns the current leader, which may be this master.
-    leader_changed: returns when the leader has changed (`LeaderElection.changed`).
+    leader_changed: waits until the leader changes (`LeaderElection.changed`).
     members: the masters' Raft group, or None if the store is an external etcd cluster.
     keepalive: the HTTP/2 ping settings for agents' connections. All others get USER_KEEPALIVE.
     guard: authenticates and authorizes calls. None lets every caller in.
@@ -116,7 +116,7 @@ class ApiServer:
         self._route: Route | None = None
         # In such a master, returns the metrics of all its processes.
         self.all_metrics: Callable[[], Awaitable[Metrics]] | None = None
-        # Like `self.add`, but decorates each of the service's methods with `_with_routing`.
+        # Like `self.add`. `around` is a decorator that is applied to each of the service's methods.
         add = partial(self._server.add, around=self._with_routing)
         # Opens the streams to agents that calls such as logs and exec need.
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
@@ -158,7 +158,7 @@ class ApiServer:
     def use_control_plane_process(self, address: Callable[[], str], route: Route) -> None:
         """Configures the server for a master whose control plane runs in another process.
 
-        `address` returns that process's address. `route` chooses the handler of each call that may need it.
+        `address` returns that process's address. `route` decides whether a call is forwarded there.
         """
         self._forwarding.own_control_plane = address
         self._route = route
@@ -177,7 +177,7 @@ class ApiServer:
 
     async def own_metrics(self) -> "Metrics":
         """The metrics of this process."""
-        # Imported here, so that masters without metrics do not load it.
+        # Imported here, so that a master loads the module only when its metrics are first requested.
         from orchestra.api.grpc.prometheus import master_metrics
 
         relayed = self._agents.relayed_session_count
@@ -197,7 +197,7 @@ class ApiServer:
         self._agents.close()
 
     async def start(self, listen: str, further_hosts: Sequence[str] = ()) -> int:
-        """Serves on HOST:PORT, and on the same port of `further_hosts`. Returns the port.
+        """Serves on HOST:PORT, and on the same port of the IPv4 addresses `further_hosts`. Returns the port.
 
         Port 0 takes a free one. Raises: ListenError, UsageError.
         """

@@ -53,6 +53,7 @@ def add_health(
             api_version="v1",
             name="componentstatuses",
             kind="ComponentStatus",
+            # Returns the kind's protobuf class.
             message=lambda: ComponentStatus,
             namespaced=False,
             handlers=handlers,

@@ -3,9 +3,9 @@
 Kubernetes is written in Go, and Orchestra has to accept the same certificates, so the error messages are Go's
 too. The library `cryptography` does the computation.
 
-A `DerReader` reads ASN.1 elements from bytes, and is true while it has unread ones. `enter(tag)` consumes the
-next element, by default a SEQUENCE, and returns a reader for its contents. `is_at(tag)` tests the next
-element's tag. `malformed()` returns the error "x509: malformed WHAT", with the reader's `what`.
+A `DerReader` reads ASN.1 elements from bytes. `bool(reader)` tells whether any are left. `enter(tag)`
+consumes the next element, by default a SEQUENCE, and returns a reader for its contents. `is_at(tag)` tests
+the next element's tag. `malformed()` returns the error "x509: malformed WHAT", with the reader's `what`.
 """
 
 from typing import Final, NamedTuple

@@ -57,10 +57,10 @@ TARGETS_USAGE = "(-f FILE | TYPE NAME | TYPE/NAME)"
 
 def pod_spec_of(obj: ApiObject) -> core.PodSpec:
     """The spec of a pod or of an object's pod template. Raises: OrchestraError."""
-    holder = obj if isinstance(obj, core.Pod) else template_of(obj)
-    if holder is None:
+    pod_or_template = obj if isinstance(obj, core.Pod) else template_of(obj)
+    if pod_or_template is None:
         raise OrchestraError(f"{object_name(obj)} is not a pod and has no pod template")
-    return holder.spec
+    return pod_or_template.spec
 
 
 def containers_of(obj: ApiObject, pattern: str) -> list[core.Container]:

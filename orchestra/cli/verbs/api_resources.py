@@ -42,8 +42,8 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
 def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Resource | Kind]:
     """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
-    # Like kubectl, list a kind only once in each API group. Each kind is stored in one API version
-    # (`stored`), and `is_view` marks its other versions. So HorizontalPodAutoscalers are listed only in
+    # Like kubectl, list a kind only once in each API group. `stored` is the kind in its storage version, and
+    # `is_view` is true for its other API versions. So HorizontalPodAutoscalers are listed only in
     # autoscaling/v2, but Events both in v1 and in events.k8s.io/v1.
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
@@ -101,8 +101,8 @@ async def _api_resources(session: Session) -> int:
 
 async def _api_versions(session: Session) -> int:
     session.reject_arguments()
-    custom_kinds = {kind.api_version for kind in await _fetch_custom_kinds(session)}
-    for version in sorted(custom_kinds | {kind.api_version for kind in built_in()}):
+    custom_versions = {kind.api_version for kind in await _fetch_custom_kinds(session)}
+    for version in sorted(custom_versions | {kind.api_version for kind in built_in()}):
         session.print_line(version)
     return 0
 

@@ -106,7 +106,7 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
         # Orchestra can also request reboots by itself. `automatic=False` records that a user wants this one.
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
-    # The node agent can reboot its machine only if it runs under systemd or was given a reboot command.
+    # `why_cannot_reboot` returns "" if the node's agent runs under systemd or was given a reboot command.
     if unable := [node for node in nodes if why_cannot_reboot(node)]:
         # `Reported` is an error that carries formatted lines for the user.
         raise Reported(
@@ -124,8 +124,8 @@ class _RebootProgress:
         self._session = session
         # The line that was printed last about each node whose reboot is not done.
         self._last_line_by_node = dict.fromkeys(map(name_of, nodes), stages.WAITING.lower())
-        # False after the warning that no master answers, so that it is printed once for each outage.
-        self._has_master = True
+        # Whether the user has been warned about the current outage of the API.
+        self._has_warned = False
 
     async def follow(self) -> None:
         """Returns when all reboots are done.
@@ -139,14 +139,14 @@ class _RebootProgress:
                 # The watch's revision has been compacted, so list the nodes again.
                 continue
             except (Unavailable, DeadlineExceeded):
-                if self._has_master:
+                if not self._has_warned:
                     self._session.warn("waiting for a master to answer")
-                self._has_master = False
+                self._has_warned = True
                 await asyncio.sleep(_RETRY_DELAY_SECONDS)
 
     async def _watch(self) -> None:
         listed = await self._session.client.list(NODE, "")
-        self._has_master = True
+        self._has_warned = False
         found = {name_of(node): node for node in listed.items}
         for name in list(self._last_line_by_node):
             self._report_node(name, found.get(name))

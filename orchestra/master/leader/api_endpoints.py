@@ -77,9 +77,9 @@ class MasterEndpoints:
         if not host:
             # Addresses on an interface with a default route come first. The others may belong to container
             # bridges, which no other machine reaches.
-            uplinks = machine_networks.uplink_networks()
+            default_route_subnets = machine_networks.uplink_networks()
             found = self._network.own_addresses() or ["127.0.0.1", "::1"]
-            found.sort(key=lambda each: not any(ip_address(each) in block for block in uplinks))
+            found.sort(key=lambda each: not any(ip_address(each) in net for net in default_route_subnets))
         else:
             try:
                 answers = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)

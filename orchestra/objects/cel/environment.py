@@ -48,13 +48,13 @@ class Program:
         Raises: EvalError, or its subclasses CostLimitExceeded and OutOfBudget.
         """
         budget = budget or CostBudget()
-        cost = min(CALL_COST_MAX, budget.cost_left)
-        work = min(CALL_COST_MAX * WORK_PER_COST, budget.work_left)
+        cost_limit = min(CALL_COST_MAX, budget.cost_left)
+        work_limit = min(CALL_COST_MAX * WORK_PER_COST, budget.work_left)
         slots = [
             _read_variable(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()
         ]
         # `budget.patterns` caches the compiled regular expressions, so that compiling each counts only once.
-        run = EvalRun(slots + [None] * self._local_slot_count, cost, work, budget.patterns)
+        run = EvalRun(slots + [None] * self._local_slot_count, cost_limit, work_limit, budget.patterns)
         try:
             return self._function(run)
         except EvalLimitReached:
@@ -66,8 +66,8 @@ class Program:
         finally:
             # Deduct what the run has spent. The operation that exceeds a limit is not carried out, but can
             # make `run.cost_left` or `run.work_left` very negative. So count at most 1 beyond the limit.
-            budget.cost_left -= cost - max(run.cost_left, -1)
-            budget.work_left -= work - max(run.work_left, -1)
+            budget.cost_left -= cost_limit - max(run.cost_left, -1)
+            budget.work_left -= work_limit - max(run.work_left, -1)
             if budget.cost_left < 0 or budget.work_left < 0:
                 budget.cost_left = -1
                 raise OutOfBudget from None

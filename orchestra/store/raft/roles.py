@@ -29,6 +29,7 @@ def restart_election_timer(state: RaftState) -> None:
     state.election_timeout = ticks + state.rng.randrange(ticks)
     # Cancel the countdown to an early election, if there is one.
     state.early_election_ticks = 0
+    # `election.py` decrements `fast_elections_left` with each attempt.
     if state.fast_elections_left:
         state.fast_timeouts_started += 1
         random_range = min(_FAST_TIMEOUT_TICKS_MIN * state.fast_timeouts_started, ticks)
@@ -50,7 +51,7 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         abandon_reads(state)
     state.leader = leader
     state.votes = {}
-    # Like `votes`, but a new pre-vote does not discard it: see `become_pre_candidate`.
+    # The answers to this member's real vote requests. `votes` is also used for pre-votes.
     state.candidacy_votes = {}
     state.followers = {}
     # Members that were removed from the group, but may not know it yet.

@@ -4,9 +4,9 @@ In HAProxy, each backend of such a Service has a backup server: a Unix socket of
 connects there only while the backend has no endpoint, after it has applied the route's rules to the request.
 The agent holds that connection without reading from it, and asks the control plane to scale the workload up.
 
-Once a pod listens, the agent releases the request: it splices the connection to a special frontend of
-HAProxy, which sends the request to a pod. So the agent needs no HTTP and no TLS, and pods see the proxy's
-usual source address.
+Once a pod listens, the agent releases the request: it splices the connection to a HAProxy frontend that
+serves only released requests, and sends each to a pod. So the agent needs no HTTP and no TLS, and pods see
+the proxy's usual source address.
 
 Each Service port has a `ConnectionGate`, which goes through three states:
 
@@ -18,7 +18,7 @@ The gates share one `HeldConnections`, which requests the scaling up and holds a
 
 HAProxy runs in a pod, and shares a folder with the agent. The backup sockets are in its subfolder HELD. A
 *key* identifies a HAProxy backend for released requests, and is also the file name of the backup socket whose
-requests go to that backend. RELEASED is the file name of the special frontend's socket.
+requests go to that backend. RELEASED is the file name of the socket of the frontend for released requests.
 
 `short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
 for one of two spliced connections, and `join` makes it forward its data to the other.
@@ -52,7 +52,7 @@ _CONNECT_TRIES = 100
 _CONNECT_PAUSE_S = 0.02
 # Source: HAProxy's "The PROXY protocol", section 2.2. These bytes are the signature, the command PROXY, and
 # TCP over IPv4. The addresses that follow are all zeros.
-_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n\x21\x11"
+_HEADER_PREFIX = b"\r\n\r\n\0\r\nQUIT\n\x21\x11"
 _NO_ADDRESSES = bytes(12)
 # PP2_TYPE_AUTHORITY, the optional field in which the agent names the backend.
 _AUTHORITY = 2
@@ -61,7 +61,7 @@ _AUTHORITY = 2
 class RequestHolder:
     """Listens on the backup sockets in HAProxy's folder.
 
-    It calls `changed` when a pod has begun to listen. The owner must then call `prepare` again.
+    It calls `changed` when a pod has begun to listen. `prepare` must then be called again.
     """
 
     def __init__(self, folder: Path, held_connections: HeldConnections, changed: Callable[[], None]) -> None:
@@ -90,7 +90,7 @@ class RequestHolder:
         """
         for port in [port for port, gate in self._gates.items() if gate.service != services.get(port)]:
             self._gates.pop(port).close()
-        hidden = {}
+        emptied_endpoints = {}
         for port, service in services.items():
             if port not in self._gates:
                 # `waits_for_half_closed=False` drops a held connection if HAProxy closes its sending side.
@@ -104,10 +104,12 @@ class RequestHolder:
             # addresses as HAProxy, `desired.sources`.
             gate.update(is_asleep, endpoints, desired.sources)
             if gate.is_shut:
-                hidden[port] = frozenset[tuple[str, int]]()
+                emptied_endpoints[port] = frozenset[tuple[str, int]]()
         self._open_gates = [gate for gate in self._gates.values() if not gate.is_shut]
         return replace(
-            desired, endpoints={**desired.endpoints, **hidden}, scale_to_zero_ports=frozenset(services)
+            desired,
+            endpoints={**desired.endpoints, **emptied_endpoints},
+            scale_to_zero_ports=frozenset(services),
         )
 
     async def listen(self, desired: DesiredConfig) -> None:
@@ -184,7 +186,7 @@ class _HeldRequest:
         self._key = key
         self._gate = gate
         self.accepted_side = _AcceptedSide(self)
-        self._release_side = ProxySide(self)
+        self._release_side = ProxySide(connection=self)
         # `ProxySide` stores itself here when it receives data. This class never reads it.
         self.sender: ProxySide | None = None
         self._task: asyncio.Task[None] | None = None
@@ -256,7 +258,7 @@ def _backends(desired: DesiredConfig) -> Iterator[tuple[str, ServicePort]]:
 def _header(key: str) -> bytes:
     """Returns a PROXY protocol header that tells HAProxy which backend to use."""
     rest = _NO_ADDRESSES + struct.pack("!BH", _AUTHORITY, len(key)) + key.encode()
-    return _SIGNATURE + struct.pack("!H", len(rest)) + rest
+    return _HEADER_PREFIX + struct.pack("!H", len(rest)) + rest
 
 
 def _bind_socket(folder: Path, name: str) -> socket.socket:

@@ -64,8 +64,9 @@ class _NamespaceHolder:
         self._agents: dict[int, socket.socket] = {}
         self._poll = select.poll()
         self._poll.register(listener, select.POLLIN)
-        # While slirp4netns runs, this is its pidfd and the error is "". Otherwise it is -1, with the reason.
+        # The pidfd of slirp4netns, or -1 while it is not running.
         self._uplink_pidfd = -1
+        # Why slirp4netns has exited or could not start, or "" while it runs.
         self._uplink_error = ""
 
     def run(self) -> None:

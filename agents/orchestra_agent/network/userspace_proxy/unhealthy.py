@@ -4,8 +4,8 @@ The node agent is the daemon on each node. Like kube-proxy's former userspace mo
 connections, for example at a node port, and forwards each to an endpoint: a pod's IP address and port.
 
 An endpoint is unhealthy after it has refused a connection or timed out, and the proxy then chooses it last. A
-background task probes it until it accepts, so that no client has to try it. So clients avoid a dead endpoint
-even while the control plane is down and cannot remove it from the EndpointSlices.
+background task probes it until it accepts, so that no client has to try it. This works even while the control
+plane is down and cannot remove the endpoint from the EndpointSlices.
 """
 
 import asyncio
@@ -64,7 +64,7 @@ class UnhealthyEndpoints:
             probe.add_done_callback(lambda _: self._probes.pop(address, None))
 
     async def _probe(self, address: Address, at_once: bool) -> None:
-        """Returns once the endpoint accepts a connection, or is removed."""
+        """Returns once the endpoint accepts a connection, or the proxy no longer routes to it."""
         backoff = Backoff(_PROBE_MS_MIN, _PROBE_MS_MAX, rng=self._rng)
         if at_once and await _accepts(address):
             return

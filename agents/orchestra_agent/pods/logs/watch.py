@@ -24,7 +24,7 @@ class LogWatch:
         self._watch: FolderWatch | None = None
         with contextlib.suppress(OSError):
             # This fails if the user's limit of inotify instances is reached. `wait` then relies on polling.
-            # With `writes`, the callback also runs after each write to a file in the directory.
+            # `writes=True` reports each write to a file at once, and not only when the file is closed.
             self._watch = FolderWatch(directory, self._event.set, writes=True)
 
     async def wait(self) -> None:

@@ -5,10 +5,10 @@ when the control plane tells it to send a volume. `receiver.py` is the other sid
 the copy, so it works like the live migration of a virtual machine: several *rounds* each send what has
 changed since the round before, and only the last, short round runs with the pods paused.
 
-An *entry* has the path and the attributes of a file of any type. Its `hashes` cover each *block* (64 KiB of
-data) that is not all zeros. Only a regular file has a `size`. If a file has several hard links, only the
-first of its paths gets a full entry. The entry of each further path just names that first path in `same_as`.
-A TreeItem is a local file, with its `entry` and its stat result as `status`.
+An *entry* has the path and the attributes of a file of any type. A regular file's entry also has a `size`,
+and in `hashes` one hash for each *block* (64 KiB of data) that is not all zeros. If a file has several hard
+links, only the first of its paths gets a full entry. The entry of each further path just names that first
+path in `same_as`. A TreeItem is a local file, with its `entry` and its stat result as `status`.
 
 The two sides exchange *frames*, which are protobuf messages. The receiver begins by listing the files that it
 already has, as `entry` frames followed by an `end`. Then the sender sends these frames:
@@ -48,16 +48,16 @@ _NO_SPACE_MESSAGE: Final = "it needs {}, and its disk can spare {} before pods a
 Pause = Callable[[], AbstractContextManager[object]]
 
 
-def send_tree(frames: FrameStream, root: Path, hashes: Path, pause: Pause | None) -> CopyResult:
+def send_tree(frames: FrameStream, root: Path, cache_file: Path, pause: Pause | None) -> CopyResult:
     """Copies `root` to the receiver, and returns once the receiver has synced the copy to disk.
 
-    `hashes` is the file that caches the block hashes of the files in `root`. `pause` stops the writers for
-    the last round, so that the copy shows a single point in time. Without it the copy may be inconsistent. It
-    is still useful, because a later call has to send only the differences from it.
+    `cache_file` caches the block hashes of the files in `root`. `pause` stops the writers for the last round,
+    so that the copy shows a single point in time. Without it the copy may be inconsistent. It is still
+    useful, because a later call has to send only the differences from it.
 
     Raises: OrchestraError, OSError.
     """
-    hash_cache = tree.load_hashes(hashes)
+    hash_cache = tree.load_hashes(cache_file)
     sender = _Sender(frames, root, hash_cache)
     sender.check_space()
     for _ in range(_ROUNDS_MAX):
@@ -71,7 +71,7 @@ def send_tree(frames: FrameStream, root: Path, hashes: Path, pause: Pause | None
     checksum = tree.checksum(sender.receiver_tree)
     frames.send(end=checksum)
     if sender.hash_cache != hash_cache:
-        tree.save_hashes(hashes, sender.hash_cache)
+        tree.save_hashes(cache_file, sender.hash_cache)
     if frames.receive().end != checksum:
         raise OrchestraError("the copy has another checksum than the volume")
     size = sum(entry.size for entry in sender.receiver_tree.values())
@@ -217,7 +217,7 @@ class _Sender:
 
 def _immutable_properties(entry: Entry) -> tuple[int, bytes, int]:
     """Returns the properties of an entry that cannot be changed in place, only by creating it again."""
-    # `target` is that of a symbolic link, and `device` is the number of a device file.
+    # `target` is the path that a symbolic link points to, and `device` is the number of a device file.
     return stat.S_IFMT(entry.mode), entry.target, entry.device
 
 

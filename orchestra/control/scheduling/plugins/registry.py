@@ -42,11 +42,10 @@ CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
 INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAffinity())
 
 # (plugin, weight). A plugin that kube-scheduler also has gets the same weight as there. Keep them sorted by
-# descending weight, so that the scheduler can rule out low-scoring nodes early. A pod's "owner" is its
-# controller.
+# descending weight, so that the scheduler can rule out low-scoring nodes early.
 SCORES: tuple[tuple[ScorePlugin, int], ...] = (
-    # Prefers nodes on which no pod of the same owner has failed lately. Its weight exceeds the sum of all
-    # others, so a node with such a failure is the last resort.
+    # Prefers nodes on which no pod of the same owner, such as a ReplicaSet, has failed lately. Its weight
+    # exceeds the sum of all others, so a node with such a failure is the last resort.
     (RecentFailures(), 16),
     (TaintToleration(), 3),
     (NodeAffinity(), 2),

@@ -72,6 +72,7 @@ def validate_ephemeral_claims(errors: FieldErrors, pod: core.Pod) -> None:
     if not claim_names:
         return
     for index, volume in enumerate(pod.spec.volumes):
+        # This is POD-VOLUME for an ephemeral volume, `claimName` for a PVC volume, and otherwise "".
         name = claim_name(pod, volume)
         if volume.volumeSource.HasField("ephemeral"):
             if len(name) > names.SUBDOMAIN_LENGTH_MAX:
@@ -97,6 +98,7 @@ def _validate_pod_only_source(errors: FieldErrors, name: str, source: Any, path:
     elif name == "image":
         errors.one_of(f"{path}.pullPolicy", source.pullPolicy, PULL_POLICIES)
     elif name == "emptyDir" and source.HasField("sizeLimit"):
+        # Checks that it is a valid quantity, and not negative.
         errors.quantity(f"{path}.sizeLimit", source.sizeLimit.string)
     elif name == "ephemeral":
         _validate_claim_template(errors, source, f"{path}.volumeClaimTemplate")
@@ -175,24 +177,24 @@ def _validate_projected(errors: FieldErrors, source: core.ProjectedVolumeSource,
             if not _TOKEN_SECONDS_MIN <= token.expirationSeconds <= _TOKEN_SECONDS_MAX:
                 why = "may not specify a duration less than 10 minutes, or larger than 2^32 seconds"
                 errors.lenient.invalid(f"{token_path}.expirationSeconds", token.expirationSeconds, why)
-        for wanted in files:
-            if wanted in seen:
+        for file_path in files:
+            if file_path in seen:
                 errors.with_kubernetes_path(item_path, path).invalid(
-                    item_path, wanted, "conflicting duplicate paths"
+                    item_path, file_path, "conflicting duplicate paths"
                 )
-            seen.add(wanted)
+            seen.add(file_path)
 
 
-def _validate_trust_bundle(errors: FieldErrors, wanted: core.ClusterTrustBundleProjection, path: str) -> None:
-    if not wanted.name:
+def _validate_trust_bundle(errors: FieldErrors, bundle: core.ClusterTrustBundleProjection, path: str) -> None:
+    if not bundle.name:
         errors.check_required(
-            f"{path}.signerName", wanted.signerName, names.signer_name, detail="unless name is set"
+            f"{path}.signerName", bundle.signerName, names.signer_name, detail="unless name is set"
         )
-        validate_label_selector(errors, wanted.labelSelector, f"{path}.labelSelector")
-    elif wanted.signerName or wanted.HasField("labelSelector"):
+        validate_label_selector(errors, bundle.labelSelector, f"{path}.labelSelector")
+    elif bundle.signerName or bundle.HasField("labelSelector"):
         errors.forbidden(f"{path}.name", "may not be set together with signerName or labelSelector")
     else:
-        errors.check(f"{path}.name", wanted.name, names.path_segment)
+        errors.check(f"{path}.name", bundle.name, names.path_segment)
 
 
 def _validate_file_mode(errors: FieldErrors, mode: int, path: str) -> None:

@@ -77,7 +77,7 @@ class Reviewer:
     async def mutate(self, attributes: Attributes, rerun_plugins: Callable[[], Awaitable[None]]) -> None:
         """Changes the object with `attributes.replace_object`.
 
-        `rerun_plugins` repeats the built-in plugins.
+        If it has changed the object, it calls `rerun_plugins` to repeat the built-in mutating plugins.
         """
 
     async def validate(self, attributes: Attributes) -> None:
@@ -138,7 +138,7 @@ class WriteReview:
 
     async def validate(self) -> None:
         """Lets the reviewers check the object as it will be stored."""
-        self._expose_object(None)
+        self._expose_object(packed_managed_fields=None)
         self._attributes.name = self._request.name
         if self._request.kind is NAMESPACE:
             self._attributes.namespace = self._request.name
@@ -158,10 +158,10 @@ class WriteReview:
                 set_pack(attributes.obj.metadata, packed_managed_fields)
 
     def _set_object(self, obj: Any) -> None:
-        """Makes a patched object the object of the write.
+        """Replaces the write's object with `obj`, the result of a webhook's patch.
 
         The patch must not move it to another namespace or rename it, because the caller was authorized for
-        the original.
+        the original. In the error messages, "it" is the patch.
         """
         request = self._request
         shown = self._attributes.obj
@@ -176,6 +176,7 @@ class WriteReview:
         if request.operation is not CREATE and metadata.name != before.name:
             raise BadRequest("it changes the object's name")
         if self._attributes.subresource_type is _SCALE:
+            # `current_replicas=None` accepts any current replica count.
             request.obj = scaling.with_scale(
                 request.obj, obj, current_replicas=None, version=request.write_options.view
             )
@@ -243,6 +244,7 @@ class ReviewDispatcher:
                 # `reservations` holds the transaction's extra operations. STAMP_WRITE is a Put of STAMP_KEY.
                 request.reservations += STAMP_WRITE
             return None
+        # These comparisons fail if STAMP_KEY has been written since the configurations were cached.
         request.preconditions[STAMP_KEY] = snapshot.comparisons
         # `is_reviewed` is set if webhooks and policies must not run for this write. For example, they have
         # already seen an eviction as an Eviction object, so they do not see the deletion of the pod.
@@ -339,7 +341,7 @@ class ReviewDispatcher:
         return reviewed
 
     def _default_form(self, kind: Kind, obj: Any = None) -> Resource:
-        """Returns the default form of a request. That of a custom object follows from its apiVersion."""
+        """Returns the form for a request that has no `view`. A custom object's apiVersion determines it."""
         api_version = kind.api_version if kind.is_built_in else obj.apiVersion
         return self._kinds.named(api_version, kind.kind) or Resource(kind, api_version)
 

@@ -7,8 +7,9 @@ a delay, up to their timeout.
 
 `ReplicatedLog`, through which the key-value store writes, adds commands to the `ProposalQueue`. The Raft
 loop, or "driver", calls `ProposalForwarder` to move them into the leader's log. A "member" is a master in the
-Raft group, and an "incarnation" is one run of a member's process. A message's `frm` ("from") is the id of the
-member that sent it. The error `NotProposed` tells a caller that the write will never take effect.
+Raft group. Its "incarnation" is a random number that is new each time its process starts. A message's `frm`
+("from") is the sender's member id. The error `NotProposed` tells a caller that the write will never take
+effect.
 """
 
 import asyncio
@@ -27,17 +28,17 @@ from orchestra.store.raft.errors import NotLeader, TooManyPending
 from orchestra.store.raft.model import RaftRole
 from orchestra.store.replication.network.messages import PeerMessage, Propose, ProposeRefused
 
-# These limit the proposals that wait on one member.
+# The limits on the number and the total size of the proposals in one member's `ProposalQueue`.
 MAX_WAITING = 8192
 MAX_WAITING_BYTES = 64 * 1024 * 1024
 # These limit one batch, which is applied without yielding to the event loop. That takes a few milliseconds.
 BATCH_COMMANDS = 128
 BATCH_BYTES = 512 * 1024
-# An incarnation is identified by a random number of this many bits, and its 64-bit sequence numbers count up
-# from there. So a restarted member is very unlikely to reuse a sequence number.
+# The size of an incarnation. A member's 64-bit sequence numbers count up from its incarnation, so a restarted
+# member is very unlikely to reuse one.
 INCARNATION_BITS = 63
 
-_POLL_SECONDS = 0.005
+_WAIT_UNTIL_EMPTY_POLL_SECONDS = 0.005
 
 # The header before the command in a log entry: the id of the proposing member, and the sequence number.
 _ENTRY_HEADER = Struct("<QQ")
@@ -63,9 +64,9 @@ class PendingProposal:
     decoded: Command | None
     # The event loop's time at which it fails unless it has been applied.
     deadline: float
-    # If True, only this member may append it, and only in its current term as leader. After a change of
-    # leader it fails instead of being retried. This is for decisions that may be outdated by then, such as
-    # "this etcd lease has expired": the next leader may have renewed the lease.
+    # "Try with one leader only": this member must append it itself, in its current term as leader. After a
+    # change of leader it fails instead of being retried. This is for decisions that may be outdated by then,
+    # such as "this etcd lease has expired": the next leader may have renewed the lease.
     once: bool
     # The term of the leader (perhaps this member) that it was sent to, or 0 while it is unsent.
     term: int = 0
@@ -94,11 +95,11 @@ class ProposalQueue:
     """
 
     def __init__(self, own_id: int, incarnation: int, timeout_seconds: float, resend_seconds: float) -> None:
-        """Creates an empty queue. `incarnation` is a random number that is new at each start.
+        """Creates an empty queue.
 
         A forwarded proposal that is not applied is resent when its `sent_at` is `resend_seconds` old.
         """
-        # `resend_soon` makes `sent_at` at least this old, which leaves at most 20% of the wait for a resend.
+        # `resend_soon` backdates `sent_at` to this age, so that a resend is due in 20% of `resend_seconds`.
         self._backdate_seconds = resend_seconds * 0.8
         self._own_id = own_id
         self._incarnation = incarnation
@@ -327,7 +328,7 @@ class ProposalQueue:
             await asyncio.wait((last.answer,))
             if last.sequence in self._waiting:
                 # Its caller was cancelled, but it is not applied yet.
-                await asyncio.sleep(_POLL_SECONDS)
+                await asyncio.sleep(_WAIT_UNTIL_EMPTY_POLL_SECONDS)
 
     def close(self, reason: str) -> None:
         """Refuses new proposals."""

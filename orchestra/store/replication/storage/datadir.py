@@ -156,7 +156,7 @@ class DataDirectory:
         return writer
 
     def commit_snapshot(self, writer: SnapshotWriter, mark: SnapshotMark) -> int | None:
-        """Commits a snapshot that this member has taken, and removes older snapshots and log files.
+        """Commits a snapshot that this member has taken, and removes old snapshots and log files.
 
         Returns the number of removed log files. If a newer snapshot from the leader was installed meanwhile,
         it discards this snapshot and returns None.
@@ -168,8 +168,9 @@ class DataDirectory:
         size = _commit_or_abort(writer)
         self.mark = mark
         self.snapshot_bytes = size
-        oldest_kept_index = self.snapshots.prune()
-        return self.journal.drop_through(oldest_kept_index)
+        # The log after the previous snapshot is kept, in case the new snapshot turns out to be damaged.
+        previous_snapshot_index = self.snapshots.prune()
+        return self.journal.drop_through(previous_snapshot_index)
 
     def install(
         self,
@@ -190,8 +191,10 @@ class DataDirectory:
         try:
             # Completes and syncs the file, still under its temporary name.
             writer.seal()
-            found, machine = read_machine(writer.chunks(), self.snapshots.path(mark.index), old_keys=old_keys)
-            if found != mark:
+            mark_in_file, machine = read_machine(
+                writer.chunks(), self.snapshots.path(mark.index), old_keys=old_keys
+            )
+            if mark_in_file != mark:
                 raise Damaged(
                     self.snapshots.path(mark.index),
                     offset=0,
