@@ -60,6 +60,7 @@ async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
     changes = ChangePrinter(session)
     if not session.arguments and not filenames(session):
         raise UsageError(f"one or more requests must be specified: certificate {verb} NAME")
+    # A bare NAME stands for csr/NAME.
     session.arguments = [word if "/" in word else f"csr/{word}" for word in session.arguments]
     # Fetches the objects that the arguments and -f name.
     found = await find(session)

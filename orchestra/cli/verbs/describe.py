@@ -51,11 +51,11 @@ async def _fetch_events(session: Session, obj: ApiObject) -> list[core.Event] | 
     kind = kind_of(obj)
     if not session.options.show_events or printer_of(kind).describes_events == "never":
         return None
-    fields = f"involvedObject.name={metadata.name},involvedObject.kind={kind.kind}"
+    field_selector = f"involvedObject.name={metadata.name},involvedObject.kind={kind.kind}"
     if kind.namespaced:
-        fields += f",involvedObject.uid={metadata.uid}"
+        field_selector += f",involvedObject.uid={metadata.uid}"
     try:
-        return (await session.client.list(EVENT, metadata.namespace, fields=fields)).items
+        return (await session.client.list(EVENT, metadata.namespace, fields=field_selector)).items
     except ApiError as error:
         session.warn(f"warning: events could not be read: {error}")
         return []
@@ -63,6 +63,7 @@ async def _fetch_events(session: Session, obj: ApiObject) -> list[core.Event] | 
 
 async def _fetch_related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
     """Lists the other objects that the description shows, such as the pods on a node."""
+    # This is one query, a list of queries, or None.
     queries = printer_of(kind_of(obj)).related_queries(obj)
     # `gather` runs the requests concurrently, or during a short read one after another.
     answers = await session.gather(
@@ -133,6 +134,7 @@ async def _describe(session: Session) -> int:
     )
     if not filenames(session) and not session.arguments:
         raise UsageError('you must specify the type of resource to describe: see "orchestra api-resources"')
+    # With `need_names=False`, a kind without names is allowed, and stands for all its objects.
     check_arguments(session, selection, need_names=False)
     if filenames(session) or selection.targets:
         # With `custom=True`, custom resources are found too.

@@ -1,4 +1,4 @@
-"""Implements `orchestra replace`, which replaces whole objects with those of manifests, like kubectl's.
+"""Implements `orchestra replace`, which overwrites whole objects with manifests, like `kubectl replace`.
 
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or
 `is_server_dry_run`. A `Session` is one run of the command, with its parsed `options`, its connection
@@ -35,8 +35,8 @@ async def _replace(session: Session) -> int:
     if not filenames(session):
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
-    # This reads the manifests, and looks custom kinds up on the server. `loaded.problems` has an error
-    # message for each mistake in them.
+    # This reads the manifests, and asks the server about their custom kinds. `loaded.problems` has an error
+    # message for each mistake in the manifests.
     loaded = await load_with_custom_kinds(session, filenames(session), validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")

@@ -4,8 +4,8 @@ The "subject" is what the user asks about: a URL, an object, or a manifest. Its 
 
 - The "diagnosis" is a chain of causes, such as from a host name through a Service to a crashing container.
   Each of its `steps` is about one object (`ref`) or one `container` of a pod, and has a `state` such as BAD.
-  The master (control plane server) that runs the controllers computes it.
-- The "placement" says which nodes can take the pods of a pod or workload, and why the others cannot. This
+  The master (control plane server) that runs the controllers computes it, in answer to `client.explain`.
+- The "placement" says which nodes can take a pod, or the pods of a workload, and why the others cannot. This
   process computes it by simulating the scheduler (`control/why`), so that it also covers manifests that are
   not applied.
 
@@ -13,6 +13,7 @@ A placement is a `SchedulingResult`, with these attributes:
 
 - `asked`: the API object of the pod or workload.
 - `fits`: whether its pods get nodes, or None if that is unknown.
+- `answer.pod`: the pod that is explained. For a workload, it is the first that gets no node, if there is one.
 - `hidden`: the kinds that the user is forbidden to list. If there are any, the simulation is incomplete.
 
 A `ClusterReader` caches the cluster's objects for the simulation, and collects notes on what the user may not
@@ -138,6 +139,7 @@ async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) 
             raise
         applied = validate_locally(obj)
         outcome = "created"
+        # If the object exists, keep its uid, by which the simulation finds the pods that it owns.
         for stored in await cluster.stored(kind_of(obj), metadata.namespace):
             if stored.metadata.name == metadata.name:
                 applied.metadata.uid = stored.metadata.uid
@@ -147,7 +149,7 @@ async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) 
 async def _simulate_manifests(session: Session) -> tuple[list[SchedulingResult], ClusterReader]:
     """Returns the placement of each pod and workload in the files of -f."""
     by_file = _load_manifests(session)
-    cluster = ClusterReader(session, [obj for each in by_file.values() for obj in each])
+    cluster = ClusterReader(session, manifests=[obj for each in by_file.values() for obj in each])
     objects: list[ApiObject] = []
     # The file of each object, by the object's id().
     files: dict[int, str] = {}
@@ -190,6 +192,7 @@ class _SubjectAnswer(NamedTuple):
 
     # The kind, the namespace and the name. A URL has the kind "URL".
     subject: tuple[str, str, str]
+    # It has no steps for a manifest, or if the master gave no diagnosis of a pod or a workload.
     diagnosis: Diagnosis
     # None unless the subject is a pod or a workload.
     placement: SchedulingResult | None = None

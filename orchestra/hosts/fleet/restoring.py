@@ -39,12 +39,13 @@ _COPY_SCRIPT: Final = 'set -e; umask 077; mkdir -p "${1%/*}"; cat >"$1"'
 class FleetRestore:
     """A verified backup on this computer, and the steps that restore it onto a set of hosts.
 
-    All methods raise OrchestraError.
+    All methods raise OrchestraError. `seconds=math.inf` runs a remote command without a time limit.
     """
 
     file: Path
     # The file with the cluster's private keys, which decrypt the backup's Secrets. It is not in the backup.
     keys: Path
+    # Whether the backup includes the data of persistent volumes.
     has_volumes: bool
 
     async def check(self, fleet: FleetOperation) -> None:
@@ -79,15 +80,14 @@ class FleetRestore:
             raise OrchestraError("the restore is unfinished: fix the errors above, and run this again")
         names = {each.name for each in fleet.remotes if AGENT in each.installed.roles}
         for name in sorted(set(await cluster.get_nodes()) - names):
-            # Keep a node whose agent (like the kubelet) has connected to the restored cluster nevertheless.
+            # A node that is not among the hosts is kept if its agent has connected to the restored cluster.
             if not await cluster.is_connected(name):
                 fleet.print_line(f"The backup's node {name} is not among these hosts, and is removed.")
                 # This revokes the agent's credentials.
                 await cluster.remove_from_cluster(name, AGENT)
                 await cluster.run("delete", "node", name, "--ignore-not-found")
-                # Force-delete the node's pods, so that their replacements start at once. There is no need to
-                # wait for them to stop, because they ran in the former cluster, and never in the restored
-                # one.
+                # Force-delete the node's pods, so that their replacements start at once. They ran only in the
+                # former cluster, so there is no need to wait for them to stop.
                 pods = "pods", "-A", f"--field-selector=spec.nodeName={name}"
                 await cluster.run("delete", *pods, "--force", "--grace-period=0")
         if self.has_volumes:
@@ -103,9 +103,8 @@ class FleetRestore:
 async def _host_with_backup(fleet: FleetOperation) -> RemoteHost | None:
     """Returns the master's host that has the copy of the backup, or None if no restore is unfinished."""
     for remote in fleet.cluster.master_hosts():
-        if (
-            not remote.failure
-            and not (await remote.shell.run('test -e "$1"', _BACKUP_FILE, check=False)).code
-        ):
-            return remote
+        if not remote.failure:
+            result = await remote.shell.run('test -e "$1"', _BACKUP_FILE, check=False)
+            if not result.code:
+                return remote
     return None

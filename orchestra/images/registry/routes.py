@@ -4,10 +4,11 @@ Every master (control plane server) serves the registry. `server.py` creates a `
 request, checks that the caller has the request's `rights`, and then calls `answer`.
 
 A "piece" is the file of one blob or manifest on a master's disk. `service.pieces` reads these files, and
-copies them between masters through the path /v2/_pieces/, which is not in the specification. Their metadata
-are records in the cluster's key-value store. A "draft" is the temporary file of an upload: `disk.draft`
-creates one, and `disk.commit` verifies its digest and stores it durably. `disk.run` calls a blocking function
-in a thread. `uploads.use` locks an upload session and yields its draft, and `uploads.end` closes the session.
+copies them between masters through the path /v2/_pieces/, which is not in the specification. The metadata of
+blobs and manifests are records in the cluster's key-value store. A "draft" is the temporary file of an
+upload: `disk.draft` creates one, and `disk.commit` verifies its digest and stores it durably. `disk.run`
+calls a blocking function in a thread. `uploads.use` locks an upload session and yields its draft, and
+`uploads.end` closes the session.
 
 An `ImageRecord` describes one tag, manifest or blob: its kind, repository, name (a tag or a digest), digest,
 size and time of push. `key_of` returns a record's key or, with fewer arguments, a prefix of keys. The context
@@ -58,15 +59,15 @@ class RegistryRequest:
         self._pieces = service.pieces
         self._records = service.records
         self._uploads = service.uploads
-        # `part` is the section of the API, such as "blobs". `_item` is the last path segment: a tag, a digest
-        # or an upload id.
-        self._repository, part, self._item = _split(unquote(self._path))
-        route = _ROUTES.get((part, "GET" if request.method == "HEAD" else request.method))
+        # `section` is the section of the API, such as "blobs". `_item` is the last path segment: a tag, a
+        # digest or an upload id.
+        self._repository, section, self._item = _split(unquote(self._path))
+        route = _ROUTES.get((section, "GET" if request.method == "HEAD" else request.method))
         if route is None:
             raise RegistryApiError(405, "UNSUPPORTED", f"this path does not take {request.method}")
         self._verb, self._handler = route
         self.rights = [image_right(self._verb, self._repository)] if self._verb else []
-        if part == "_pieces":
+        if section == "_pieces":
             # The permission for the calls that masters make to each other.
             self.rights = [CONNECT_PEER]
 
@@ -78,6 +79,7 @@ class RegistryRequest:
         return await self._handler(self)
 
     async def _version(self) -> HttpResponse:
+        """Answers GET /v2/, with which a client checks that the server supports this API."""
         return json_reply({})
 
     async def _blob(self) -> ImageRecord:
@@ -120,8 +122,8 @@ class RegistryRequest:
         if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
-                # `add` fails if the source's record has been deleted meanwhile. It takes such a precondition
-                # as the record's key, with a Descriptor of the expected blob.
+                # `add` fails if one of `required_records`, which are pairs of a key and a Descriptor, is
+                # missing. That happens if the blob has been deleted from `source` meanwhile.
                 source_blob = Descriptor(media_type="", digest=digest, size=found.size)
                 required_records = [(found.key, source_blob)]
                 await self._records.add(found._replace(repository=self._repository), required_records)
@@ -174,18 +176,18 @@ class RegistryRequest:
         return HttpResponse(204)
 
     def _progress(self, status: int, size: int) -> HttpResponse:
+        """Returns a response that tells the client the upload's URL, and that `size` bytes have arrived."""
         location = f"/v2/{self._repository}/blobs/uploads/{self._item}"
         received = f"0-{max(size - 1, 0)}"
         return HttpResponse(
             status, [("location", location), ("range", received), ("docker-upload-uuid", self._item)]
         )
 
-    def _created(self, part: str, digest: str, *more: tuple[str, str]) -> HttpResponse:
+    def _created(self, section: str, digest: str, *more: tuple[str, str]) -> HttpResponse:
         """Returns the response 201 for a blob or a manifest, and adds its digest to the audit record."""
         CALLER.get().add_audit_field("annotations", {"digest": digest})
-        return HttpResponse(
-            201, [("location", f"/v2/{self._repository}/{part}/{digest}"), (_DIGEST_HEADER, digest), *more]
-        )
+        location = f"/v2/{self._repository}/{section}/{digest}"
+        return HttpResponse(201, [("location", location), (_DIGEST_HEADER, digest), *more])
 
     async def _manifest(self) -> ImageRecord:
         name = self._repository
@@ -271,6 +273,7 @@ class RegistryRequest:
         return "link", f'<{self._path}?{urlencode({**self._query, "last": last}, safe="/:")}>; rel="next"'
 
     async def _referrers(self) -> HttpResponse:
+        """Lists the manifests, such as signatures, whose OCI `subject` field has the digest in the path."""
         subject = check_digest(self._item)
         # A media type has no space, but often a plus that its client has not escaped.
         wanted = self._query.get("artifactType", "").replace(" ", "+")

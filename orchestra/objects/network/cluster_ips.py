@@ -13,7 +13,7 @@ from typing import Final
 
 from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges, Network, special_use
 from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
-from orchestra.objects.validation.service_addresses import HEADLESS, PREFER_DUAL, REQUIRE_DUAL, SINGLE
+from orchestra.objects.validation.service_addresses import HEADLESS, PREFER_DUAL, REQUIRE_DUAL, SINGLE_STACK
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
 
@@ -71,7 +71,7 @@ def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[
     if allows_any_family:
         available += FAMILIES
     if not spec.ipFamilyPolicy:
-        spec.ipFamilyPolicy = REQUIRE_DUAL if allows_any_family or len(requested) > 1 else SINGLE
+        spec.ipFamilyPolicy = REQUIRE_DUAL if allows_any_family or len(requested) > 1 else SINGLE_STACK
     problem = f"this cluster has only an {available[0]} service range"
     for index, family in enumerate(requested):
         if family not in available and spec.ipFamilyPolicy != PREFER_DUAL:
@@ -79,7 +79,7 @@ def set_families(errors: FieldErrors, service: core.Service, networks: Sequence[
     families = [family for family in dict.fromkeys((*requested, *available)) if family in available]
     if spec.ipFamilyPolicy == REQUIRE_DUAL and len(families) < 2:
         errors.invalid("spec.ipFamilyPolicy", REQUIRE_DUAL, f"{problem}: use {PREFER_DUAL}")
-    spec.ipFamilies[:] = families[: 1 if spec.ipFamilyPolicy == SINGLE else 2]
+    spec.ipFamilies[:] = families[: 1 if spec.ipFamilyPolicy == SINGLE_STACK else 2]
 
 
 def why_address_forbidden(service: core.Service, address: str, ranges: ClusterRanges) -> str:

@@ -21,13 +21,14 @@ APIService = apiregistration.APIService
 class ApiServiceStrategy(Strategy[APIService]):
     """The strategy for APIServices."""
 
-    # Orchestra has a Kubernetes REST API and its own gRPC API. Only the REST API enforces the next two rules.
+    # Both rules hold only for the Kubernetes REST API, not for Orchestra's own gRPC API: an update must have
+    # a resourceVersion, and a write to the status subresource cannot change any field of the metadata.
     update_requires_resource_version = True
-    # A write to the status subresource cannot change any field of the metadata.
     metadata_writable_via_status = ()
     # The generic check of metadata.name only requires a valid URL path segment. `validate` below requires
     # the form VERSION.GROUP.
     name_syntax = "path_segment"
+    # metadata.generation is not maintained for this kind.
     has_generation = False
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")
     docs = API_SERVICE_DOCS

@@ -88,7 +88,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         obj: storage.PersistentVolumeClaim,
         old: storage.PersistentVolumeClaim | None,
     ) -> None:
-        """Checks the object as the client sent it. The caller passes `errors.lenient` as `errors`."""
+        """Checks the object as the client sent it. All violations found here are lenient ones."""
         errors.not_empty_if_set(path="spec", message=obj.spec, field="volumeMode")
         for field in ("volumeName", "storageClassName"):
             if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):

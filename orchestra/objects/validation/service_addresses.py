@@ -6,7 +6,7 @@ These rules hold in every cluster. Those that depend on the cluster's address ra
 `errors` collects the violations:
 - `with_kubernetes_path(path, kubernetes_path)` gives a violation two field paths. Orchestra's command line
   shows the first, which leads to the offending value. REST clients get the second, as from Kubernetes.
-- `unique` reports a value that is in the given set already, and adds it.
+- `unique(path, value, seen)` reports a duplicate if `value` is in `seen`, and then adds `value` to `seen`.
 - `check_required` reports a value that is empty, or that the given function rejects.
 """
 
@@ -21,7 +21,7 @@ from orchestra.pb import core
 # The clusterIP of a headless Service.
 HEADLESS: Final = "None"
 # The values of ipFamilyPolicy.
-SINGLE = "SingleStack"
+SINGLE_STACK = "SingleStack"
 PREFER_DUAL = "PreferDualStack"
 REQUIRE_DUAL = "RequireDualStack"
 
@@ -63,10 +63,10 @@ def keep_addresses(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
         # Keep that one, so that applying the same manifest again changes nothing.
         new.ipFamilies[:] = old.ipFamilies
     # If a new list is empty or is the beginning of the old one, fill in the rest from the old one.
-    count = 1 if new.ipFamilyPolicy == SINGLE else 2
+    length_max = 1 if new.ipFamilyPolicy == SINGLE_STACK else 2
     for new_values, old_values in ((new.clusterIPs, old.clusterIPs), (new.ipFamilies, old.ipFamilies)):
         if new_values[:] == old_values[: len(new_values)]:
-            new_values[:] = old_values[:count]
+            new_values[:] = old_values[:length_max]
 
 
 def validate_addresses(errors: FieldErrors, spec: core.ServiceSpec) -> None:
@@ -78,15 +78,17 @@ def validate_addresses(errors: FieldErrors, spec: core.ServiceSpec) -> None:
             )
         errors.check_required("spec.externalName", spec.externalName.rstrip("."), names.dns_subdomain)
         return
-    errors.one_of_if_set("spec", spec, field="ipFamilyPolicy", supported=(PREFER_DUAL, REQUIRE_DUAL, SINGLE))
+    errors.one_of_if_set(
+        "spec", spec, field="ipFamilyPolicy", supported=(PREFER_DUAL, REQUIRE_DUAL, SINGLE_STACK)
+    )
     seen = set[str]()
     for index, family in enumerate(spec.ipFamilies):
         if family not in FAMILIES:
             errors.not_supported(f"spec.ipFamilies[{index}]", family, FAMILIES)
         errors.unique(f"spec.ipFamilies[{index}]", family, seen)
-    if spec.ipFamilyPolicy == SINGLE and max(len(spec.ipFamilies), len(spec.clusterIPs)) > 1:
+    if spec.ipFamilyPolicy == SINGLE_STACK and max(len(spec.ipFamilies), len(spec.clusterIPs)) > 1:
         why = f"must be '{REQUIRE_DUAL}' or '{PREFER_DUAL}' for two IP families"
-        errors.invalid("spec.ipFamilyPolicy", SINGLE, why)
+        errors.invalid("spec.ipFamilyPolicy", SINGLE_STACK, why)
     if spec.clusterIP and spec.clusterIPs and spec.clusterIPs[0] != spec.clusterIP:
         errors.invalid("spec.clusterIPs[0]", spec.clusterIPs[0], "must be the same as spec.clusterIP")
     addresses = [spec.clusterIP, *spec.clusterIPs[1:]] if spec.clusterIP else spec.clusterIPs[:]

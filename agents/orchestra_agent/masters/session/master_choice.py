@@ -35,8 +35,7 @@ _NO_ANSWER_MS_MAX: Final = 2000
 # Back-off while masters answer but none of them is the leader.
 _ELECTION_MS_MIN: Final = 50
 _ELECTION_MS_MAX: Final = 200
-# Redirects that are followed without a pause. Masters that redirect in circles have not agreed on a leader
-# yet.
+# How many redirects are followed without a pause. More suggest that the masters disagree on the leader.
 _REDIRECTS_MAX: Final = 3
 # The connect timeout if there are several masters.
 _CONNECT_S: Final = 3.0
@@ -94,9 +93,9 @@ class MasterChooser:
         self._last_connected = ""
         # Whether `_attempted` came from `_next_address`, and not from the round-robin.
         self._is_targeted = False
-        # Equals `lost_master` if another master has redirected the agent back to it, unless it is in
-        # `unreachable`. Such a leader is probably alive but busy, so the agent dials it alone. An idle master
-        # that was dialled in parallel would connect first, and end the attempt to reach the leader.
+        # Set to `lost_master` when another master redirects the agent back to it and it is not in
+        # `unreachable`. That leader is probably alive but busy, so the agent dials no other master in
+        # parallel: an idle one would connect first, and end the attempt to reach the leader.
         self._slow_leader = ""
         # True if the agent dialled the target of a redirect, but another master, dialled in parallel,
         # connected first. The target is now `lost_master`. It may only be slow, so no relay is requested yet.
@@ -207,14 +206,14 @@ class MasterChooser:
 
     def _handshake_queue_seconds(self) -> float:
         """Returns the extra time for a handshake that queues behind other agents. It is normally 0."""
-        slower_s = (self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000
-        return max(_HANDSHAKE_QUEUE_FACTOR * slower_s, self._startup_extra_seconds)
+        extra_ping_timeout_seconds = (self.keepalive.timeout_ms - AGENT_KEEPALIVE.timeout_ms) / 1000
+        return max(_HANDSHAKE_QUEUE_FACTOR * extra_ping_timeout_seconds, self._startup_extra_seconds)
 
     def on_timeout(self) -> int:
         """Handles an attempt that timed out. Returns a delay to add to the back-off.
 
         A new agent may be one of thousands that start together, and does not know the cluster's size yet. If
-        all of them retried just as soon and with the same short timeouts, none would get through.
+        they all retried together, and with the same short timeouts, none would get through.
         """
         if not self.may_choose_master:
             return 0
@@ -237,8 +236,7 @@ class MasterChooser:
         """Records the address that was the first to accept a connection."""
         self._last_connected = address
         if self._is_targeted and address != self._attempted:
-            # Report the intended master as lost, so that the master that answered does not redirect back to
-            # it.
+            # Mark `_attempted` as lost, so that the master at `address` does not redirect the agent to it.
             self.lost_master = self._attempted
             self._may_be_slow = self._redirects > 0
 
@@ -299,7 +297,8 @@ class MasterChooser:
     def on_refusal(self, retry_after_ms: int) -> int:
         """Handles a master that refuses the agent or knows no leader. Returns the delay before a retry.
 
-        `retry_after_ms` is the delay that the master asks for. A short one is replaced by the back-off.
+        `retry_after_ms` is the delay that the master asks for. It is ignored unless it exceeds
+        _ELECTION_MS_MAX, the longest back-off during an election.
         """
         if self.is_large_cluster:
             # This master may be cut off from the others, so try a different one.

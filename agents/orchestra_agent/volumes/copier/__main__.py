@@ -6,7 +6,7 @@ one step of such an operation, such as sending the volume's files.
 `server/streams/volume_copies.py` starts the copier. The arguments are the volume's directory, a lock file
 that lets only one copier of the node pause containers at a time, the file descriptor of a socket to the
 agent, the serialized `CopyCommand` in hex, and two thresholds: how many bytes and inodes must stay free on
-the disk while the copier writes. With less, the node would evict pods.
+the disk while the copier writes. If less were free, the agent would evict pods for disk pressure.
 
 The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
 JSON. The copier sends `{"pause": true}`, and the agent answers with a list that has one pid for each
@@ -57,7 +57,7 @@ def main(volume_directory: str, lock: str, descriptor: str, command: str, *thres
             yield
         send_to_agent(pause=False)
 
-    # This empty message fails if the agent has died before the prctl took effect.
+    # If the agent died before the prctl call, no SIGKILL will come. Sending this empty message then raises.
     send_to_agent()
     frames = FrameStream(sys.stdin.buffer, sys.stdout.buffer)
     try:

@@ -1,4 +1,4 @@
-"""Enforces the capacity of a local PersistentVolume with a project quota. `folders.py` calls it.
+"""Enforces the capacity of a local PersistentVolume with a project quota on its directory.
 
 That works on XFS and ext4, if they are mounted with `prjquota`. Each volume's files get their own project id.
 
@@ -20,11 +20,12 @@ from orchestra_agent.volumes.files.walk import walk
 
 # quotactl_fd has this number on x86-64 and aarch64, since Linux 5.14.
 _QUOTACTL_FD = 443
-# The commands Q_XGETQSTAT, Q_GETQUOTA and Q_SETQUOTA, and the quota type PRJQUOTA.
+# The commands Q_XGETQSTAT, Q_GETQUOTA and Q_SETQUOTA.
 _GET_STATE = 0x5805
 _GET_QUOTA = 0x800007
 _SET_QUOTA = 0x800008
-_PROJECTS = 2
+# The quota type: by project, as opposed to by user or by group.
+_PRJQUOTA = 2
 # struct fs_quota_stat, of which only the flags matter, and its flag FS_QUOTA_PDQ_ENFD.
 _STATE = struct.Struct("2xH124x")
 _PROJECTS_ENFORCED = 0x20
@@ -36,8 +37,8 @@ _BLOCK_BYTES = 1024
 _BLOCK_LIMITS = 1
 # struct fsxattr: the flags, two fields that stay unchanged, the project id, and the rest.
 _ATTRIBUTES = struct.Struct("I8sI12s")
-# FS_XFLAG_PROJINHERIT: new files in a directory get its project id.
-_INHERITS = 0x200
+# With this flag, new files in a directory get the directory's project id.
+_FS_XFLAG_PROJINHERIT = 0x200
 # The ioctls FS_IOC_FSGETXATTR and FS_IOC_FSSETXATTR.
 _GET_ATTRIBUTES = 0x801C581F
 _SET_ATTRIBUTES = 0x401C5820
@@ -67,7 +68,7 @@ def limit_folder(folder: Path, size: int) -> bool:
             # A moved or restored volume has files already. `walk` yields (path, stat result) bottom up, so
             # `folder` itself gets the id last. After an interruption it has none, and the next call retries.
             for path, found in walk(folder):
-                _set_project(path, project, _INHERITS if stat.S_ISDIR(found.st_mode) else 0)
+                _set_project(path, project, _FS_XFLAG_PROJINHERIT if stat.S_ISDIR(found.st_mode) else 0)
         blocks = -(-size // _BLOCK_BYTES)
         _quotactl(fd, _SET_QUOTA, project, _QUOTA.pack(blocks, blocks, 0, 0, 0, 0, 0, 0, _BLOCK_LIMITS))
         return True
@@ -77,7 +78,7 @@ def limit_folder(folder: Path, size: int) -> bool:
 
 def _quotactl(fd: int, command: int, project: int, data: bytes) -> bytes:
     buffer = ctypes.create_string_buffer(data, len(data))
-    numbers = map(ctypes.c_long, (_QUOTACTL_FD, fd, command << 8 | _PROJECTS, project))
+    numbers = map(ctypes.c_long, (_QUOTACTL_FD, fd, command << 8 | _PRJQUOTA, project))
     if ctypes.CDLL(None, use_errno=True).syscall(*numbers, buffer) < 0:
         raise OSError(ctypes.get_errno(), f"project quota: {os.strerror(ctypes.get_errno())}")
     return buffer.raw

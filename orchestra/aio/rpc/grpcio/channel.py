@@ -89,7 +89,7 @@ class GrpcioChannel:
         """Does nothing, because grpcio cannot change the keep-alive of an existing channel."""
 
     async def wait_until_unresponsive(self) -> None:
-        """Waits forever. It should return when an HTTP/2 ping goes unanswered, but grpcio has no ping API."""
+        """Waits forever, because grpcio has no API to send an HTTP/2 ping and see that it goes unanswered."""
         await asyncio.Event().wait()
 
     async def connected(self) -> None:
@@ -174,7 +174,7 @@ class GrpcioCall:
     async def _connected(self) -> None:
         """Waits until messages can be written.
 
-        grpcio's `wait_for_connection` would hang if the call ended before connecting, so this cancels it.
+        grpcio's `wait_for_connection` hangs if the call ends before connecting, so that wait is cancelled.
         """
         connecting = asyncio.ensure_future(self._call.wait_for_connection())
         self._call.add_done_callback(lambda _: connecting.cancel())

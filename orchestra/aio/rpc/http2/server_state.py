@@ -59,6 +59,7 @@ class ServerState:
         self.web = web
         # The Http1Server, which is created for the first HTTP/1 connection.
         self.http1: Any = None
+        # The HTTP/2 limits of each connection, such as its number of open streams.
         self.limits = limits
         # The settings of the HTTP/2 pings that detect a dead client.
         self.keepalive = keepalive

@@ -85,8 +85,8 @@ def _format_scalar(value: Any, verb: re.Match[str]) -> str:
             sign = "+"
         elif " " in flags:
             sign = " "
-        digits = f".{6 if precision is None else precision}" if letter in "fe" else f"0{precision or 1}"
-        text = format(abs(value), digits + letter)
+        spec = f".{6 if precision is None else precision}" if letter in "fe" else f"0{precision or 1}"
+        text = format(abs(value), spec + letter)
     elif letter == "v" or (letter == "t" and isinstance(value, bool)):
         text = format_value(value)
     else:

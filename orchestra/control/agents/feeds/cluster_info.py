@@ -25,8 +25,8 @@ class WelcomeSender:
     Args:
         master: this master's name.
         masters: returns the API addresses of all masters.
-        lease_ms: how long a node may keep running pods such as those of StatefulSets without an answered
-            heartbeat. Unlike a kubelet, the agent then kills them, so that replacements can start safely.
+        lease_ms: how long after its last answered heartbeat an agent kills the pods that must never run
+            twice, such as those of StatefulSets. Their replacements can then start safely on other nodes.
         nodes: returns the number of nodes in the cluster.
         large_nodes: the number of nodes above which the cluster is large.
         liveness: the connection states of all nodes, from which controllers tell that a node is down.
@@ -83,7 +83,8 @@ class WelcomeSender:
         """Returns the Welcome that accepts an agent.
 
         A reconnecting agent may send a *receipt*, a digest of its pods' resource versions. The leader accepts
-        it if it has the same versions of these pods. The agent then need not report their statuses again.
+        it if it has the same versions of these pods. `takes_receipt` then tells the agent that it need not
+        report their statuses again.
         """
         message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
         welcome = message.welcome

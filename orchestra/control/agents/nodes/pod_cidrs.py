@@ -8,6 +8,9 @@ size of one that is full. `hub.AgentHub`, the server that agents connect to, cal
 A range is taken for as long as a Node has it in its spec, so no range can leak. Each range also has a key in
 the store, which prevents two concurrent writes from giving it to two Nodes. An assignment reads that key,
 checks that no Node has the range, and then writes the Node and the key only if the key is still unchanged.
+
+The "pod network" gives pods IP addresses of their own. An informer's `wait_revision` waits until its cache
+has caught up with the given revision of the store.
 """
 
 import asyncio
@@ -46,7 +49,7 @@ def _key_of(block: Network) -> bytes:
 
 
 def _networks(texts: Iterable[str]) -> list[Network]:
-    """Parses CIDRs, and skips the invalid ones."""
+    """Parses CIDRs, and skips those that are invalid or have an IPv6 zone, such as %eth0."""
     return [ip_network(text, strict=False) for text in texts if "%" not in text and not cidr_problem(text)]
 
 
@@ -70,7 +73,7 @@ class PodCidrAllocator:
         self._nodes = informers.of(NODE)
         self._cidrs = informers.of(SERVICE_CIDR)
         self._ranges_by_node: dict[str, list[Network]] = {}
-        # The ranges of the Nodes, and those whose writes are under way.
+        # The ranges of the Nodes, and those whose writes are under way. A range can be in it several times.
         self._taken = TakenRanges()
         # The range that was assigned last, by IP version.
         self._last: dict[int, Network] = {}
@@ -85,7 +88,7 @@ class PodCidrAllocator:
         self._cidrs.subscribe(lambda old, new: self._wake())
 
     def _wake(self) -> None:
-        """Runs when a ServiceCIDR changes, a Node is deleted, or its ranges or `_has_old_agent` change."""
+        """Makes the nodes that wait for ranges try again."""
         self._not_widened.clear()
         self._changed.set()
         self._changed = asyncio.Event()
@@ -118,7 +121,6 @@ class PodCidrAllocator:
         # nodes can reach these pods only through a tunnel.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
-        # `wait_revision` waits until the informer's cache has caught up with that revision of the store.
         await self._nodes.wait_revision(self._objects.store.revision)
         if register.name in self._ranges_by_node:
             return ""
@@ -198,13 +200,15 @@ class PodCidrAllocator:
             default = self._cidrs.get("", KUBERNETES)
             if default is None:
                 return "the masters have not settled the cluster's pod range yet"
-            # The first range is not assigned while any node has an old agent.
+            # An old agent cannot reach pod addresses, so the cluster's first assignment waits until all such
+            # agents are upgraded or removed.
             if self._old_agents and not self._ranges_by_node:
                 return (
                     f"node {min(self._old_agents)} has an agent of version 0.3.0, which cannot reach pod "
                     "addresses: upgrade it, or delete its Node"
                 )
             ranges = ranges_of(default)
+            # `ranges.pods` has the cluster range of each IP family.
             for cluster_range in ranges.pods:
                 block = self._taken.first_free_of(cluster_range, candidates=preferred)
                 if block is None:

@@ -61,6 +61,7 @@ class ClusterHistory:
 
     def add_part(self, part: pb.HistoryPart) -> None:
         """Adds a part of another master's history."""
+        # Only the first part of a stream has `begins`. In the others it is 0.
         self.begins = min(self.begins, part.begins or self.begins)
         for mark in part.marks:
             self.mark(mark)
@@ -74,23 +75,22 @@ class ClusterHistory:
     async def parts(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         """Yields all marks, the samples from `since` on, and then everything that is added. It never ends."""
         changed = asyncio.Event()
-        # The serial number of the last mark that was sent, and the end of the last round that was sent.
-        serial = 0
-        sent = -1
+        last_sent_serial = 0
+        last_sent_round_end = -1
         self._waiters.add(changed)
         try:
             yield pb.HistoryPart(begins=self.begins)
             while True:
                 changed.clear()
-                marks = self.timeline.after(serial)
-                serial = self.timeline.serial
+                marks = self.timeline.after(last_sent_serial)
+                last_sent_serial = self.timeline.serial
                 for batch in batches(marks, _PART_MARKS):
                     yield pb.HistoryPart(marks=map(pb.Mark.FromString, batch))
-                if sent != self._complete:
-                    sent = self._complete
+                if last_sent_round_end != self._complete:
+                    last_sent_round_end = self._complete
                     async for part in self._samples(since):
                         yield part
-                    since = max(since, sent)
+                    since = max(since, last_sent_round_end)
                 await changed.wait()
                 await asyncio.sleep(_BATCH_DELAY_SECONDS)
         finally:

@@ -30,8 +30,8 @@ T = TypeVar("T")
 def weight_of(*objects: Message | None) -> int:
     """Estimates the CPU cost of processing the objects, for comparison with OFFLOAD_THRESHOLD_BYTES.
 
-    The result is their encoded size in bytes. It is raised for an object that consists of many small values,
-    which takes longer to process than its size suggests.
+    The result is their encoded size in bytes, with an extra amount for an object that consists of many small
+    values, which takes longer to process than its size suggests.
     """
     return sum(estimate_work_bytes(each.SerializeToString()) for each in objects if each is not None)
 
@@ -42,7 +42,7 @@ def is_crd_or_custom(kind: Kind) -> bool:
 
 
 async def run_in_thread_if_long(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if `is_long`. Long steps wait in a named queue, and run one at a time."""
+    """Runs a pure step, in a thread if `is_long`. Long steps with the same `queue_name` run one at a time."""
     return await compute_in_thread_if(is_long, step, queue_name="objects")
 
 
@@ -100,13 +100,13 @@ class Request(Generic[ObjectT_co]):
     # The commit fails unless all hold. They are indexed by the store key (or key prefix) that was read.
     preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
     # Whether to skip admission webhooks and admission policies, usually because they have already run. For
-    # example, an eviction passes them as an Eviction object, so the deletion of the pod skips them.
+    # example, they have checked the Eviction object of an eviction, so the deletion of its pod skips them.
     is_reviewed: bool = False
     # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
     # When a controller creates many pods from one template, only the first goes through admission and
-    # validation (`verbs/pod_batches.py`). The requests for the others have this flag, reuse the first one's
-    # `preconditions`, and go straight to the commit.
+    # validation. The requests for the others have this flag, reuse the first one's `preconditions`, and go
+    # straight to the commit.
     is_preadmitted: bool = False
 
     @property
@@ -171,7 +171,7 @@ class Plugin(Generic[ObjectT]):
     The type argument is the protobuf class of the objects that the plugin sees, such as `core.Pod`.
     """
 
-    # None stands for all.
+    # The writes that the plugin sees. None selects all kinds or all subresources, and "" the object itself.
     kinds: ClassVar[Collection[Kind] | None] = None
     subresources: ClassVar[Collection[str] | None] = ("",)
     operations: ClassVar[Collection[Operation]] = (CREATE,)

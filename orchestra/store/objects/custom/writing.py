@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 
 class CustomWriter:
-    """Builds the requests for custom objects on behalf of one `Writer`, the class with the write verbs.
+    """Builds the write requests for custom objects.
 
     `kinds` has the current CRDs. `scope_factory` creates the WriteScope of a write.
     """
@@ -80,7 +80,7 @@ class CustomWriter:
         return replace(write_options, view=definition.versions.get(stored.apiVersion, definition.storage))
 
     async def create(self, generic: CreateWrite[Any]) -> CreateWrite[Any]:
-        """Turns a generic create request into one for a custom object, in the version of its options."""
+        """Turns a plain CreateWrite into a CustomCreate, in the version that its write options name."""
         write_options = self.with_current_version(generic.kind, generic.write_options)
         form = cast("CustomVersion", write_options.view)
         # `with_version` sets the request's attributes `form` and `converter`, and returns the same request.
@@ -198,7 +198,9 @@ class _ConversionNeeded(Exception):
 
 
 class _CachedConversions(CustomVersionForm):
-    """Wraps a version, so that `from_stored` returns a cached conversion or raises `_ConversionNeeded`.
+    """Wraps a version, so that converting an object to it (`from_stored`) uses only a cache.
+
+    If the result is not in the cache, `from_stored` raises `_ConversionNeeded`.
 
     It offers what the recording of managed fields needs of a version. `message` is the protobuf class of the
     objects, `layout` the schema by which they are merged, and `replicas_path` the field that a Scale sets.

@@ -39,9 +39,9 @@ class MemberFiles:
     ) -> Self:
         """Starts the threads, and opens or creates the data directory of member `name`.
 
-        `segment_bytes` is the size of one log file. `bootstrap` has the ids and the initial members to write
-        into a new directory. If it is None, a new directory starts a new cluster with only this member.
-        `start_io` starts a thread with the given name.
+        `segment_bytes` is the size of one log file. `bootstrap` has the cluster id, this member's id and the
+        initial members to write into a new directory. If it is None, a new directory starts a new cluster
+        with only this member. `start_io` starts a thread with the given name.
 
         Raises: StorageError.
         """
