@@ -24,7 +24,8 @@ class PackedPod:
     __slots__ = ("_checkpoint", "_context", "_report")
 
     def __init__(self, worker: PodWorker) -> None:
-        # `ports` has each container's port numbers. They are saved because the node may have chosen them.
+        # `ports` has each container's port numbers. They are saved because the node may have assigned other
+        # numbers than the manifest's, to avoid a conflict.
         text = checkpoint.dump(worker.state, worker.pod, worker.network.ports)
         self._checkpoint = zlib.compress(text.encode(), level=1)
         self._report = worker.pod_report().SerializeToString()

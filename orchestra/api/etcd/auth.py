@@ -29,7 +29,7 @@ class AuthService:
     """Implements the Auth service. Its methods raise EtcdError.
 
     `headers` builds etcd's response headers. `gate` is the master's authenticator, or None if the server has
-    no access control.
+    no access control. `gate.keys` also has the cluster's security settings.
     """
 
     def __init__(self, headers: HeaderFactory, gate: Gate | None = None) -> None:
@@ -56,8 +56,8 @@ class AuthService:
         )
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        # Authentication can be turned on in a running cluster, in stages. MOVING is the first stage in which
-        # the cluster accepts tokens, though it does not require them yet.
+        # Authentication can be turned on in a running cluster, in stages. `trust.stage` is the current one.
+        # MOVING is the first stage in which the cluster accepts tokens, though it does not require them yet.
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:

@@ -1,7 +1,7 @@
 """Answers /healthz, /livez and /readyz with kube-apiserver's named checks, and /metrics/slis.
 
 Load balancers and monitoring systems request the first three paths, which are called "probes" here.
-`health.py` adds all four to the REST API.
+`health.py` registers the HTTP routes of the probes and of /metrics/slis.
 
 Most of kube-apiserver's checks report that a step of its start-up has finished, and never fail afterwards.
 A master (Orchestra's control plane server) starts differently, but reports the same check names. Each such
@@ -32,7 +32,7 @@ PROBES: Final = ("healthz", "livez", "readyz")
 #   majority: this master is in contact with a majority of the masters.
 #   serving: the master is not shutting down.
 # The others are start-up steps, which pass permanently once they have succeeded:
-#   leader: the system namespaces exist, which shows that some master has led and run the controllers.
+#   leader: the system namespaces exist, which shows that a master has been elected to run the controllers.
 #   admission, definitions, api services: the master has read the admission configurations, the
 #   CustomResourceDefinitions and the APIServices, respectively.
 _Dependency = Literal["loop", "majority", "serving", "leader", "admission", "definitions", "api services"]
@@ -67,7 +67,7 @@ _READYZ_CHECKS: Final[Mapping[str, _Dependency]] = {
     "informer-sync": "admission",
     "shutdown": "serving",
 }
-# A probe waits this long for the steps of the start-up.
+# The longest time that a request waits for the start-up steps.
 _START_UP_TIMEOUT_SECONDS: Final = 2.0
 # A response warns of at most this many unknown check names in the query parameter `exclude`.
 _EXCLUDED_SHOWN_MAX: Final = 32
@@ -95,7 +95,7 @@ class Probes:
             "leader": self._read_permanent_namespaces,
             # Reads the configurations of admission webhooks and admission policies.
             "admission": objects.review_dispatcher.configurations.refresh,
-            # Waits until the master's cache of CustomResourceDefinitions is up to date.
+            # `defined` is the master's cache of CustomResourceDefinitions. This waits until it is up to date.
             "definitions": routes.defined.catch_up,
             # Lists the APIServices.
             "api services": routes.aggregator.services,

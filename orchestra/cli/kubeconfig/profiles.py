@@ -1,4 +1,4 @@
-"""Reads and writes profiles: private JSON files with one cluster's addresses and a user's credentials.
+"""Reads and writes profiles: JSON files with one cluster's addresses and a user's credentials.
 
 `orchestra config kubeconfig` writes a profile. Two programs read it: the kubeconfig's credential plugin, and
 the "forwarder", a local TCP proxy to whichever master (control plane server) is ready.
@@ -27,6 +27,7 @@ class Profile(NamedTuple):
     The field names are the keys of the JSON file. Certificates and private keys are in PEM format.
     """
 
+    # The masters' addresses, as HOST:PORT.
     masters: list[str]
     # The forwarder's port, or 0 if clients connect to a master directly.
     port: int = 0
@@ -94,7 +95,7 @@ def delete_profile(path: str) -> None:
 def clients_folder(path: str) -> str:
     """The folder with an empty file for each client, such as kubectl, that has used a profile.
 
-    Each file's name is the client's pid. The forwarder checks whether any of them is still running.
+    Each file's name is the client's pid. An idle forwarder exits only after all these clients have exited.
     """
     return f"{path}.clients"
 

@@ -42,14 +42,14 @@ from orchestra.pb import core, scheduling
 
 
 async def _create_from_files(session: Session) -> int:
-    names = filenames(session)
+    paths = filenames(session)
     session.reject_arguments()
-    if not names:
+    if not paths:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
     # This reads the manifests, and asks the server about the kinds of custom objects if necessary. `problems`
     # has a formatted line for each error in the manifests.
-    loaded = await load_with_custom_kinds(session, names, validate=session.options.validate)
+    loaded = await load_with_custom_kinds(session, paths, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)
@@ -110,7 +110,7 @@ async def _create_deployment(session: Session) -> int:
     if options.replicas < 0:
         raise UsageError("--replicas must be 0 or more")
     port = generated.parse_port_number(options.port) if options.port else 0
-    # Unlike Kubernetes, Orchestra allows a container without an image. It runs a program of the node.
+    # Unlike Kubernetes, Orchestra allows a container without an image. It runs an executable on the node.
     containers = [
         generated.container(
             generated.container_name_for_image(image) or name, image=image, command=command, port=port
@@ -152,7 +152,7 @@ _DEPLOYMENT_FLAGS = (
     *_COMMON_FLAGS,
     Flag("image", "The image to run; each one gets a container of its own.", type="list"),
     Flag("port", "The port that the container listens on."),
-    Flag("replicas", "The number of pods.", "r", type="int", default=1),
+    Flag("replicas", "The number of pods.", short="r", type="int", default=1),
 )
 _PRIORITY_FLAGS = (
     *_COMMON_FLAGS,
@@ -167,9 +167,9 @@ COMMANDS = (
     Command(
         "create",
         "Create a resource from a file, from standard input, or from flags.",
-        "(-f FILE | SUBCOMMAND) [options]",
-        (*_COMMON_FLAGS, FILENAME, RECURSIVE),
-        """
+        usage="(-f FILE | SUBCOMMAND) [options]",
+        flags=(*_COMMON_FLAGS, FILENAME, RECURSIVE),
+        examples="""
         # Objects of a file, which must not exist yet
         orchestra create -f web.yaml
         # From flags
@@ -178,8 +178,8 @@ COMMANDS = (
         orchestra create configmap web --from-file=conf/
         orchestra create secret generic db --from-file=password
         """,
-        _create_from_files,
-        tuple(
+        run=_create_from_files,
+        commands=tuple(
             Command(
                 f"create {word}",
                 "Create a deployment.",

@@ -95,7 +95,7 @@ class EdgeLoader:
         objects = self._context.objects
         while True:
             try:
-                # Waits until this master knows the kinds of all stored CustomResourceDefinitions.
+                # `defined` is this master's cache of CustomResourceDefinitions. Wait until it is up to date.
                 await objects.defined.catch_up()
                 for cache in tuple(self._caches.values()):
                     await cache.wait_revision(objects.store.revision)
@@ -121,7 +121,7 @@ class EdgeLoader:
                 self._context, self._feed
             )
         if needed and len(unstarted) == len(PARTS) and self.edge is not None:
-            # These are the first parts to start, so the task that sends the table's changes starts too.
+            # These are the first parts to start, so also start sending the route table's changes to `feed`.
             tasks.start("feed", self.edge.run)
         events = []
         for name in needed:

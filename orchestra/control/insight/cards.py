@@ -1,9 +1,9 @@
 """Builds the "cards" of the dashboard's overview. Each summarizes a node, an application or a PVC ("claim").
 
-An "application" is a top-level workload, or a pod without one. The ClusterIndex has an entry for each node,
-application and claim, with a `PodRow` for each of its pods: the few fields that the overview needs. Each card
-is built from an entry when `overview.py` first needs it, and is shared by all users of the dashboard until
-the entry changes.
+An "application" is a top-level workload, or a pod that belongs to no workload. The ClusterIndex has an entry
+for each node, application and claim, with a `PodRow` for each of its pods: the few fields that the overview
+needs. Each card is built from an entry when `overview.py` first needs it, and is shared by all users of the
+dashboard until the entry changes.
 
 The `health` of an entry or a pod has its `state`, and a short `status` text such as "3 of 4 ready". An
 `ObjectName` has an object's kind, namespace and name. Its `key` joins these into one string, and its `ref`
@@ -96,14 +96,15 @@ def fill_node(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb
 
 def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, card: pb.Card) -> None:
     """Adds an application's pods and its addresses."""
-    # `name.workload` is a kind such as Deployment, or None if the application is not a built-in workload.
-    obj = index.find(name.workload, name.namespace, name.name) if name.workload else None
-    current = "" if obj is None else _current_revision(index, obj)
+    # The application's kind if it is a built-in workload such as Deployment, and otherwise None.
+    workload_kind = name.workload
+    obj = index.find(workload_kind, name.namespace, name.name) if workload_kind else None
+    current_revision = "" if obj is None else _current_revision(index, obj)
     for (_, pod), row in _pods_to_show(entry.pods):
         shown = _add_pod(card, pod, row)
         shown.node = row.node
         # `row.revision` is the value of the pod's revision hash label.
-        shown.outdated = bool(current) and row.revision != current
+        shown.outdated = bool(current_revision) and row.revision != current_revision
     if entry.addresses is None:
         services = index.informers.of(kinds.SERVICE).list(name.namespace)
         ingresses = index.informers.of(kinds.INGRESS).list(name.namespace)

@@ -67,7 +67,7 @@ class Preemptor:
         # An LRU cache, by a pod's (priority, requests, host ports), of the nodes that fail the precheck.
         # `NodeReasons.current()` repeats the precheck for changed nodes, and returns {reason: failing nodes}.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
-        # With NO_PART, the handler is called for creations and deletions, but not for updates.
+        # `parts` selects the updates to report. The handler needs none, only creations and deletions.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -155,16 +155,16 @@ class Preemptor:
 
         `budgets_by_labels` caches the budgets that select a (namespace, labels), for one search.
         """
-        placed = cache.view.pods_on(node)
+        shapes_by_uid = cache.view.pods_on(node)
         found = []
         # `cache.reserved` maps uid to "namespace/name" for the pods that the view has on a node, but that the
         # informer shows as unbound. They wait for volumes, for pods they have preempted, or for the binding.
-        keys = [cache.reserved[uid].split("/", 1) for uid in placed if uid in cache.reserved]
+        keys = [cache.reserved[uid].split("/", 1) for uid in shapes_by_uid if uid in cache.reserved]
         reserved = [self._pods.get(*key) for key in keys]
         unbound = [pod for pod in reserved if pod is not None and not pod.spec.nodeName]
         for pod in (*self._pods.by_index(BY_NODE, node), *unbound):
             uid = pod.metadata.uid
-            shape = placed.get(uid)
+            shape = shapes_by_uid.get(uid)
             # A mirror pod is skipped, because evicting it does not stop its static pod. `mirrored_hash`
             # returns the hash of that static pod, and "" for a pod that is no mirror.
             if shape is None or pod.spec.priority >= priority or mirrored_hash(pod):
@@ -188,8 +188,9 @@ class Preemptor:
         # allowed to see the other pod's namespace.
         message = f"Preempted by pod {for_pod.metadata.uid} on node {preemption.node}"
         # A "harmless" victim needs no eviction: it is terminating already, or has not been bound.
-        # `budget_violations` has the uids of the victims that are evicted although a budget forbids it.
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
+        # `budget_violations` has the uids of the victims that are evicted although a budget forbids it. They
+        # come last, because they would otherwise use up the disruptions that budgets allow for the others.
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.budget_violations):
             metadata = pod.metadata
             cause = EvictionCause(
@@ -201,9 +202,9 @@ class Preemptor:
             )
             options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
             try:
-                last_state, _ = await self._objects.evict(metadata.namespace, metadata.name, options, cause)
+                evicted_pod, _ = await self._objects.evict(metadata.namespace, metadata.name, options, cause)
             except (NotFound, PreconditionFailed):
                 continue
             self._recorder.record(pod, "Normal", "Preempted", message)
             for informer in (self._pods, self.budgets):
-                await informer.wait_revision(int(last_state.metadata.resourceVersion))
+                await informer.wait_revision(int(evicted_pod.metadata.resourceVersion))

@@ -1,6 +1,6 @@
 """Reads the objects that the scheduling simulation of `orchestra why` needs, with the user's own permissions.
 
-That command explains where pods are placed, or why they cannot be, and advises changes. For that it runs the
+That command explains where pods are placed, or why they cannot be, and suggests fixes. For that it runs the
 scheduler's logic on a copy of the cluster's objects, either in the CLI or in a master (control plane server).
 
 A user may lack the permission to list some kinds. That is not an error: the reader treats such a kind as
@@ -25,7 +25,7 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 
 # The timeout for usage queries. It exceeds the four seconds that a master waits for the node agents
 # (Orchestra's kubelets) before it returns the usage of the nodes that have answered.
-_MEASURING_SECONDS: Final = 6.0
+_USAGE_TIMEOUT_SECONDS: Final = 6.0
 # If the user may not list one of these kinds, the simulation lacks data that the scheduler's filters use.
 _ESSENTIAL: Final = (
     kinds.NODE,
@@ -87,6 +87,7 @@ class ClusterReader:
         self._limit = limit
         # By kind and namespace, where "" means all namespaces.
         self._lists: dict[tuple[Kind, str], list[Any]] = {}
+        # The kinds for which the server has refused a list request.
         self._forbidden: set[Kind] = set()
 
     def note(self, sentence: str) -> None:
@@ -94,7 +95,7 @@ class ClusterReader:
         self.notes[sentence] = None
 
     def may_list(self, kind: Kind) -> bool:
-        """Whether every list of the kind has been allowed so far."""
+        """Whether the server has not refused any of this reader's list requests for the kind."""
         return kind not in self._forbidden
 
     async def stored(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
@@ -143,7 +144,7 @@ class ClusterReader:
             pods = await self.stored(kinds.POD) or await self.pods(namespace)
             self.storage = ListedStorage([*objects, *pods])
             try:
-                for node in await self.access.client.node_usage(timeout=_MEASURING_SECONDS):
+                for node in await self.access.client.node_usage(timeout=_USAGE_TIMEOUT_SECONDS):
                     if node.HasField("disk_free_bytes"):
                         # `space` tracks how much room each node has for the volumes that are kept on it.
                         self.storage.space.record_free_bytes(node.name, node.disk_free_bytes)
@@ -166,14 +167,14 @@ class ClusterReader:
             pods = [pod for namespace in namespaces for pod in await self.pods(namespace)]
         # Namespace selectors can match NAME_LABEL, which is kubernetes.io/metadata.name. A namespace that the
         # user may not read, or that does not exist yet, is represented by an object with only that label.
-        labelled = {name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in namespaces}
-        labelled |= {each.metadata.name: each for each in await self.with_manifests(kinds.NAMESPACE)}
-        for name, namespace in labelled.items():
+        by_name = {name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in namespaces}
+        by_name |= {each.metadata.name: each for each in await self.with_manifests(kinds.NAMESPACE)}
+        for name, namespace in by_name.items():
             namespace.metadata.labels[NAME_LABEL] = name
         snapshot = ClusterSnapshot(
             nodes=await self.stored(kinds.NODE),
             pods=pods,
-            namespaces=list(labelled.values()),
+            namespaces=list(by_name.values()),
             policies=await each_namespace(kinds.NETWORK_POLICY),
             budgets=await self.stored(kinds.POD_DISRUPTION_BUDGET),
             quotas=await each_namespace(kinds.RESOURCE_QUOTA),
@@ -198,7 +199,7 @@ class ClusterReader:
             # Errors are ignored: without measurements the advice is less specific, but still correct.
             with suppress(ApiError):
                 answer = await self.access.client.pod_usage(
-                    namespace, timeout=_MEASURING_SECONDS, **selectors
+                    namespace, timeout=_USAGE_TIMEOUT_SECONDS, **selectors
                 )
                 usage_by_uid.update({pod.uid: pod.usage for pod in answer.pods})
 

@@ -50,7 +50,8 @@ def restore_pieces(annex: Annex, data_dir: Path) -> None:
     for item in annex.items(BACKUP_ITEM_PREFIX):
         # An item has a `problem` if its piece could not be read when the backup was taken.
         if not item.problem:
-            # A draft is a temporary file. `commit` checks its digest, and stores it as the piece.
+            # A draft is a temporary file. `commit` checks its digest, and stores it as the piece. `discard`
+            # deletes it only if it was not committed.
             draft = disk.draft()
             try:
                 for chunk in annex.chunks(item.name):

@@ -29,7 +29,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
     """Returns the runner that takes part in the election, and runs the control plane at the leader."""
     # The key-value store (the masters' own Raft group, or etcd), with the leader election.
     backend = parts.backend
-    # The gRPC API server, whose attributes are its services.
+    # The gRPC API server, to which the agents connect too. Its attributes are its services.
     server = parts.server
     # `live.value` has the master's current settings, some of which can change while it runs.
     settings = parts.live.value
@@ -41,7 +41,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
 
-    def maintain(plane: ControlPlane, tasks: Supervisor) -> None:
+    def start_maintenance_and_insight(plane: ControlPlane, tasks: Supervisor) -> None:
         # Maintenance means node reboots, the rebalancing of pods, and the node autoscaler.
         start_maintenance(backend, lambda: parts.live.value.maintenance, plane, tasks)
         masters = _insight_masters(backend, settings)
@@ -70,13 +70,14 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         name=settings.name,
         clock=SystemClock(),
         settings=_controller_settings(settings),
+        # Returns the API addresses of all masters, which are sent to the agents.
         masters=backend.addresses,
         # Returns the addresses behind the Service `kubernetes`.
         api_endpoints=MasterEndpoints(
             backend,
             # The cluster's pod and Service address ranges.
             parts.network,
-            lambda: settings.api_address(parts.port) or f":{parts.port}",
+            own_address=lambda: settings.api_address(parts.port) or f":{parts.port}",
             # Whether the user has set this master's address with --advertise.
             is_advertised=bool(settings.advertise),
         ),
@@ -89,7 +90,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         # has not reconnected yet is then assumed to be shut down, not crashed. The lambda defers the lookup,
         # because the master's start-up code assigns `parts.consume_planned_stop` later.
         consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
-        maintenance=maintain,
+        maintenance=start_maintenance_and_insight,
         # While this master does not lead, it copies the leader's history of resource usage.
         standby=partial(server.insight.follow, leader_changed=backend.election.changed),
         # The members of the masters' Raft group, or None on etcd.
@@ -102,8 +103,8 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
 def _controller_settings(settings: MasterSettings) -> ControllerSettings:
     return ControllerSettings(
         node_eviction_grace_ms=settings.node_eviction_grace_ms,
-        # How long an agent that reaches no master keeps running the pods that must never have two copies.
-        # No Lease object is involved.
+        # An agent that reaches no master for this long kills its pods that must never run on two nodes, such
+        # as most StatefulSet pods, so that they can be replaced safely. No Lease object is involved.
         node_lease_ms=settings.node_lease_ms,
         # Maintains the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
         default_objects=True,
@@ -122,7 +123,7 @@ def _insight_masters(backend: StoreBackend, settings: MasterSettings) -> Masters
         return await last_taken(backend.store, backend.cluster_id())
 
     return MastersInfo(
-        settings.name,
-        lambda: () if members is None else members.list_members().members,
-        None if settings.backups is None else last_backup,
+        own_name=settings.name,
+        members=lambda: () if members is None else members.list_members().members,
+        last_backup=None if settings.backups is None else last_backup,
     )

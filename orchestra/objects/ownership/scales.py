@@ -29,6 +29,7 @@ class _ScaleForm:
 
     api_version = "autoscaling/v1"
     kind = "Scale"
+    # The protobuf class of the kind's objects.
     message = autoscaling.Scale
 
     def from_stored(self, obj: Any) -> Any:
@@ -42,7 +43,7 @@ SCALE: Final = _ScaleForm()
 
 
 def scope_of_scale(scope: WriteScope) -> WriteScope:
-    """Returns the scope for the same write, but with the Scale as its subject in place of the object."""
+    """Returns a copy of `scope` that describes a write to the Scale instead of the object."""
     return scope._replace(form=SCALE, form_of=lambda _: None)
 
 

@@ -76,10 +76,10 @@ def _expected_replicas(pods: Iterable[core.Pod], lookup: Lookup, custom_replicas
     # The desired replicas by the controller's uid.
     replicas: dict[str, int] = {}
     # The uids of the pods' direct controllers that have been looked up already.
-    seen = set[str]()
+    seen_controllers = set[str]()
     for pod in pods:
         references = pod.metadata.ownerReferences[:]
-        if len(references) == 1 and references[0].controller and references[0].uid in seen:
+        if len(references) == 1 and references[0].controller and references[0].uid in seen_controllers:
             continue
         controller = scalable_controller(pod)
         owner = None if controller is None else lookup(*controller)
@@ -88,7 +88,7 @@ def _expected_replicas(pods: Iterable[core.Pod], lookup: Lookup, custom_replicas
             if parent is not None and parent[0] is DEPLOYMENT:
                 owner = lookup(*parent) or owner
             replicas[owner.metadata.uid] = owner.spec.replicas
-            seen.update(each.uid for each in references if each.controller)
+            seen_controllers.update(each.uid for each in references if each.controller)
         elif uids := [
             each.uid
             for each in pod.metadata.ownerReferences

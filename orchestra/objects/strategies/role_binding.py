@@ -64,10 +64,10 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
 
     def validate(self, errors: FieldErrors, obj: "RoleBindingLike") -> None:
         is_namespaced = isinstance(obj, rbac.RoleBinding)
-        roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
+        role_kinds = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
         errors.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (_RBAC_API_GROUP,))
-        if obj.roleRef.kind not in roles:
-            errors.not_supported("roleRef.kind", obj.roleRef.kind, roles)
+        if obj.roleRef.kind not in role_kinds:
+            errors.not_supported("roleRef.kind", obj.roleRef.kind, role_kinds)
         # Reports an empty name as missing, and checks the syntax of any other.
         errors.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
         for index, subject in enumerate(obj.subjects):

@@ -3,6 +3,7 @@
 `security/access/authz/authorizer.py` uses it to authorize requests. The admission plugin `NoEscalation` uses
 it to keep users from granting rights that they do not have. A "right" is a single permission, such as `get`
 on `pods`. It is represented by the `Attributes` (verb, resource, name and so on) of the request it permits.
+`Attributes.path` is set only for a non-resource URL, such as /healthz.
 
 Source: Kubernetes, "Using RBAC Authorization".
 """
@@ -65,7 +66,7 @@ def expand_rules(rules: Iterable[rbac.PolicyRule]) -> Iterator[Attributes]:
 
 
 def binding_subject_keys(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str]:
-    """Returns an index key, NAMESPACE/KIND/NAME, for each subject of a binding."""
+    """Returns an index key for each subject of a binding: "BINDING_NAMESPACE/SUBJECT_KIND/SUBJECT_NAME"."""
     namespace = binding.metadata.namespace
     keys = []
     for subject in binding.subjects:

@@ -109,14 +109,15 @@ class ContainerMachine:
         container.post_start_done = False
         container.probe_forces_restart = False
         container.probe_results.clear()
+        # The run's image and that image's stop signal are set by the event ImagesReady.
         container.image = ""
-        # The image's stop signal is not known until ImagesReady.
         container.image_signal = 0
         # `message` is the status's `waiting.message`. If the last start was blocked (it failed for lack of an
         # image or of configuration), that error stays in the status during this attempt.
         if not container.start_blocked:
             container.message = ""
-        # An ephemeral container joins the PID namespace of its targetContainerName, if that is running.
+        # `plan.target` is an ephemeral container's targetContainerName. If that container is running, the
+        # ephemeral container joins its PID namespace.
         target = self._pod.container(container.plan.target) if container.plan.target else None
         target_run = f"{target.plan.name}/{target.run}" if target is not None and target.is_running else ""
         self._output.append(StartContainer(container.plan.name, container.run, target_run))
@@ -140,6 +141,7 @@ class ContainerMachine:
         # Probe delays and the back-off reset count from here, not from the request to start.
         container.run_began_ns = now.monotonic_ns
         container.start_blocked = False
+        # `termination` is the most recent exit. With a new run it becomes the status's `lastState`.
         if container.termination is not None:
             container.last_termination, container.termination = container.termination, None
         self._record(container, "Normal", "Started", f"Started container {container.plan.name}")
@@ -178,6 +180,7 @@ class ContainerMachine:
     def start_probes(self, container: ContainerState, now: Moment) -> None:
         """Starts the startup probe or, once that has passed, the liveness and readiness probes."""
         if container.plan.probes:
+            # The time since the run began counts towards the probes' initialDelaySeconds.
             age_ns = max(0, now.monotonic_ns - container.run_began_ns)
             self._output.append(
                 StartProbes(
@@ -234,13 +237,13 @@ class ContainerMachine:
         self._end_run(container, termination, now)
 
     def _pull_failed(self, container: ContainerState, event: StartFailed, now: Moment) -> None:
-        plan = self._pod.plan
+        pod_plan = self._pod.plan
         self._record(container, "Warning", _PULL_EVENT_REASONS[event.reason], event.message)
         reason = (
             "ImagePullBackOff" if container.pull_backoff_ns and event.reason == PULL_ERROR else event.reason
         )
         container.pull_backoff_ns = min(
-            2 * container.pull_backoff_ns or plan.backoff_initial_ns, plan.backoff_max_ns
+            2 * container.pull_backoff_ns or pod_plan.backoff_initial_ns, pod_plan.backoff_max_ns
         )
         self._retry_blocked_start(container, reason, event.message, container.pull_backoff_ns, now)
 
@@ -280,8 +283,8 @@ class ContainerMachine:
 
     def _end_run(self, container: ContainerState, termination: Termination, now: Moment) -> None:
         """Records how a run has ended, and decides whether and when the container restarts."""
-        # A failed liveness or startup probe restarts the container whatever its exit code, unless its restart
-        # policy is Never.
+        # `_on_probe_result` sets this when a liveness or startup probe fails and the restart policy is not
+        # Never. The container then restarts whatever its exit code.
         probe_forces_restart = container.probe_forces_restart
         restart_requested = container.restart_requested
         container.start_blocked = False
@@ -407,7 +410,7 @@ class ContainerMachine:
         `serving`, so a Service that has no other ready pod can still send connections to it.
         """
         pod = self._pod
-        # `failure` is set if the pod as a whole has failed, as by its deadline or an eviction.
+        # `failure` is set if the whole pod has failed, for example by activeDeadlineSeconds or an eviction.
         return (
             pod.deleted
             and pod.failure is None

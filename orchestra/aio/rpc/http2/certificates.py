@@ -49,10 +49,10 @@ _CERTIFICATE_ALERTS: Final[Mapping[str, str]] = {
     "ALERT_UNSUPPORTED_CERTIFICATE": "unsupported certificate",
 }
 
-_VERIFIED_MAX: Final = 4096
+_AUTHORITY_CACHE_MAX: Final = 4096
 # When a TLS 1.2 client resumes a session, OpenSSL still has the client's certificate, but not its verified
 # chain, which `authority_of` needs. So each context has an LRU cache from a certificate's SHA-256 to its CA.
-_verified: WeakKeyDictionary[ssl.SSLContext, dict[bytes, bytes]] = WeakKeyDictionary()
+_authority_caches: WeakKeyDictionary[ssl.SSLContext, dict[bytes, bytes]] = WeakKeyDictionary()
 
 
 def server_context(tls: Tls) -> ssl.SSLContext:
@@ -73,8 +73,7 @@ def serve_web_clients(context: ssl.SSLContext) -> None:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
 
 
-# Cached, because callers open a new channel for each attempt to connect, and creating a context takes
-# milliseconds.
+# Cached, because callers need a context for each attempt to connect, and creating one takes milliseconds.
 @lru_cache(maxsize=1024)
 def client_context(tls: Tls) -> ssl.SSLContext:
     """Returns a shared context for a client. Raises: UsageError for certificates that cannot be used."""
@@ -178,12 +177,12 @@ def authority_of(connection: ssl.SSLObject) -> bytes | None:
     certificate = connection.getpeercert(binary_form=True)
     if not certificate:
         return _end_of_chain(connection)
-    cache = _verified.setdefault(connection.context, {})
+    cache = _authority_caches.setdefault(connection.context, {})
     key = hashlib.sha256(certificate).digest()
     cached_authority = cache.pop(key, None)
     if authority := _end_of_chain(connection) or cached_authority:
         cache[key] = authority
-        if len(cache) > _VERIFIED_MAX:
+        if len(cache) > _AUTHORITY_CACHE_MAX:
             del cache[next(iter(cache))]
     return authority
 
@@ -203,6 +202,7 @@ def cause_of(error: ssl.SSLError, *, server_side: bool) -> str:
     name = (error.reason or "").upper()
     for alert, reason in _CERTIFICATE_ALERTS.items():
         if alert in name:
+            # Despite its name, NO_CERTIFICATE also covers a client certificate that the server has rejected.
             what = causes.SERVER_NOT_TRUSTED if server_side else causes.NO_CERTIFICATE
             return f"{what} ({reason})"
     if "DID_NOT_RETURN_A_CERTIFICATE" in name:

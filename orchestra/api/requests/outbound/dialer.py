@@ -33,7 +33,7 @@ class BackgroundConnection:
     """
 
     def __init__(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
-        # The received bytes that have not been read.
+        # The received bytes that have not been read. `end` marks end-of-file, and `discard` also drops them.
         self._inbox = Pipe()
         self._connection: ByteStream | None = None
         # Set once the attempt to connect has succeeded or failed.
@@ -107,7 +107,7 @@ async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
     # StoreUnavailable: this master cannot reach the cluster's database, and so cannot tell who the leader is.
     with suppress(StoreUnavailable):
         await leader_changed()
-    # `not_done=True` tells `pools.py` that it may try to connect again.
+    # `not_done=True` means that the attempt had no effect, so `pools.py` may try to connect again.
     raise Unavailable("the leading master has changed", not_done=True)
 
 

@@ -2,9 +2,9 @@
 
 The store is the control plane's database, like etcd. Orchestra provisions volumes itself, as folders on the
 nodes. Each node keeps on its disk the last PersistentVolume object that it has seen for each of its volumes:
-its *record*. If the control plane sends an older version or lacks the volume, the node agent reports its
-record in `VolumeReport.held`, and in `has_data` whether the volume's data is on its disk. `volumes.py` in
-this package then applies these functions, which do no I/O.
+its *record*. If the control plane sends an older version or lacks the volume, the node agent sends a
+`VolumeReport`. Its field `held` is the record, and `has_data` tells whether the volume's data is on the
+node's disk. `volumes.py` in this package then applies these functions, which do no I/O.
 
 A volume's version, unlike a resourceVersion, can be compared across a restore. It is the tuple of a
 `generation` (how often the data was replaced or moved), a `serial` (which rises with changes such as a new
@@ -13,8 +13,8 @@ one and the version `other`. With `new_data=True` it also increments the generat
 
 The annotation COPIES lists a volume's snapshots, and its *replica*: a standby copy on another node, which has
 the name REPLICA. It also has a queue of *chores* (`Cleanup`), each a task for one node. A chore either
-deletes folders, or has a `Copy` in its field `keep`. In that case the node renames the folder with its
-outdated data of the volume, which thereby becomes that snapshot or replica.
+deletes folders, or has a `Copy` (a snapshot or the replica) in its field `keep`. In that case the node keeps
+its outdated data of the volume as that copy, by renaming the data's folder.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
 begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
@@ -42,9 +42,9 @@ from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance,
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
 
-# For this long after a restore, a node with a newer record can take its volume back from the node in the
-# stored PersistentVolume. Later, that would undo too much of what pods have written on that other node since
-# the restore, so the reporting node's data is set aside instead.
+# If the restored PersistentVolume names node A, but node B reports a newer record, B can take the volume over
+# for this long after the restore. A later takeover would undo too much of what pods have written on A since
+# the restore, so B's data is set aside instead.
 TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # The annotations that are copied from a node's record. They describe the volume's copies and its
 # provisioning.
@@ -73,7 +73,7 @@ def _copy_record(volume: storage.PersistentVolume, record: storage.PersistentVol
 
 
 def _predates(record: storage.PersistentVolume, restored_ns: int | None) -> bool:
-    """Whether a volume was made before the store was restored."""
+    """Whether the volume in a node's record was created before the restore. False if there was no restore."""
     return restored_ns is not None and ns_of(record.metadata.creationTimestamp) <= restored_ns
 
 
@@ -86,7 +86,7 @@ def recreated_volume(
     volume is reserved for a claim with the name of its former claim. Raises: BadRequest for a damaged record.
     """
     record = report.held
-    # A volume is marked for erasure after a user has deleted it or its claim.
+    # After a user has deleted a volume or its claim, an annotation marks the volume's data for erasure.
     is_deleted = record.metadata.HasField("deletionTimestamp") or volumes.is_marked_for_erasure(record)
     if (
         is_deleted

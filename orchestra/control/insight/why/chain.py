@@ -48,9 +48,13 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
 
-# The most groups of unhealthy pods to explain for a workload, and the most PersistentVolumeClaims for a pod.
-_FAULTS_MAX: Final = 3
-# At most this many warnings are shown for each object.
+# The most groups of unhealthy pods to explain for a workload.
+_POD_GROUPS_MAX: Final = 3
+# The most PersistentVolumeClaims to check for a pod.
+_CLAIMS_MAX: Final = 3
+# Once an explanation has this many steps, no further ReplicaSet or Job is explained.
+_ENOUGH_STEPS: Final = 12
+# At most this many Events are shown for each object.
 _EVENTS_MAX: Final = 3
 # The states that need an explanation, the worst first.
 _UNHEALTHY: Final = (pb.BAD, pb.BUSY, pb.FAILED)
@@ -154,16 +158,16 @@ class CauseChain:
             each.metadata.uid: await self._evaluate_pods(await self._controlled_by(each, kinds.POD))
             for each in direct_owners
         }
-        counts: Counter[int] = Counter(
-            object_health.state for evaluated in pods.values() for _, object_health in evaluated
+        pods_per_state: Counter[int] = Counter(
+            pod_health.state for evaluated in pods.values() for _, pod_health in evaluated
         )
         if not isinstance(obj, (batch.Job, batch.CronJob)) and not any(pods.values()):
             # The caller may lack the permission to list pods, so the workload's status is used instead.
-            counts[pb.WELL] = progress_of(obj).available
+            pods_per_state[pb.WELL] = progress_of(obj).available
         child_jobs = direct_owners if kind is kinds.CRON_JOB else ()
-        object_health = health.of_workload(obj, counts, child_jobs)
+        object_health = health.of_workload(obj, pods_per_state, child_jobs)
         step = await self._add_step(
-            obj, depth, object_health.state, _workload_text(obj, object_health, counts[pb.WELL])
+            obj, depth, object_health.state, _workload_text(obj, object_health, pods_per_state[pb.WELL])
         )
         if object_health.state not in _UNHEALTHY:
             return
@@ -183,8 +187,7 @@ class CauseChain:
             step.advice.add(text=text, commands=[command("rollout undo", ObjectName.of(obj))])
         for each in sorted(direct_owners, key=lambda each: each is not newest):
             is_stuck = any(pod_health.state == pb.BAD for _, pod_health in pods[each.metadata.uid])
-            # The limit on steps keeps the explanation short if many ReplicaSets or Jobs are stuck.
-            if (each is newest or is_stuck) and len(self._steps) < 4 * _FAULTS_MAX:
+            if (each is newest or is_stuck) and len(self._steps) < _ENOUGH_STEPS:
                 await self._explain_workload(each, depth + 1)
 
     async def _explain_pods(self, evaluated: PodsWithHealth, depth: int) -> None:
@@ -193,7 +196,7 @@ class CauseChain:
         for pod, object_health in evaluated:
             if object_health.state in _UNHEALTHY:
                 alike[_UNHEALTHY.index(object_health.state), object_health.status].append(pod)
-        for _, pods in sorted(alike.items())[:_FAULTS_MAX]:
+        for _, pods in sorted(alike.items())[:_POD_GROUPS_MAX]:
             await self._explain_pod(min(pods, key=lambda pod: pod.metadata.name), depth, len(pods) - 1)
 
     async def _explain_pod(self, pod: core.Pod, depth: int, others: int = 0) -> None:
@@ -209,7 +212,7 @@ class CauseChain:
         events = await self._events(pod)
         if not pod.spec.nodeName:
             await self._explain_unscheduled(pod, step, events)
-        # "Marked" means that the pod's Ready condition was set to false because its node stopped responding.
+        # The control plane marks a pod by setting its Ready condition to False when its node stops answering.
         elif is_marked_node_lost(pod) or step.state == pb.LEAVING:
             node = await self._find_if_visible(kinds.NODE, "", pod.spec.nodeName)
             if node is not None and health.of_node(node).state == pb.BAD:
@@ -240,7 +243,7 @@ class CauseChain:
         namespace = pod.metadata.namespace
         if not await self._permissions.may_list(kind, namespace):
             return
-        for name in volumes.claim_names(pod)[:_FAULTS_MAX]:
+        for name in volumes.claim_names(pod)[:_CLAIMS_MAX]:
             if (claim := self._find(kind, namespace, name)) is None:
                 self._add_missing(ObjectName(namespace, name, kind.kind), depth)
             elif health.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
@@ -326,8 +329,8 @@ def _pod_text(pod: core.Pod, state: pb.State.ValueType, status: str) -> str:
     if status == "Restarting":
         return f"It is ready on {node} for now, but keeps restarting."
     gates = dict(readiness_gate_statuses(pod))
-    closed = [
+    unmet_gates = [
         each.conditionType for each in pod.spec.readinessGates if gates.get(each.conditionType) != "True"
     ]
     text = f"It is not ready, on {node}."
-    return f"{text} It waits for the gates {', '.join(closed)}." if closed else text
+    return f"{text} It waits for the gates {', '.join(unmet_gates)}." if unmet_gates else text

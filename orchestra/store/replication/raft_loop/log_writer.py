@@ -32,13 +32,13 @@ from orchestra.store.replication.storage.journal import Journal
 SLOW_SECONDS: Final = 1.0
 # A disk counts as slow for this long after such a write.
 SLOW_WINDOW_SECONDS: Final = 60.0
-# A disk counts as hanging while one write has taken this long.
+# A disk counts as hanging once the write in progress has taken this long.
 HANGS_SECONDS: Final = 5.0
 # How often `DiskLatency.poll` is called during a write.
 POLL_SECONDS: Final = 0.25
 
 # The minimum interval between two warnings about a slow disk.
-_WARN_SECONDS: Final = 10.0
+_WARN_INTERVAL_SECONDS: Final = 10.0
 # The message about a full disk ends with one of these texts. `LogWriter.write` chooses which.
 _WRITES_REFUSED: Final = "writes are refused until space is freed; reads still work"
 _NOT_IN_MAJORITY: Final = "this master does not count towards a majority until space is freed"
@@ -167,17 +167,17 @@ class LogWriter:
             except DiskFull as error:
                 core = self._core
                 # New writes are refused only if the other members cannot commit them without this disk.
-                is_needed = core.is_only_member or (
+                is_disk_needed = core.is_only_member or (
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
                 )
-                self.disk_full_message = f"{error}: {_WRITES_REFUSED if is_needed else _NOT_IN_MAJORITY}"
+                self.disk_full_message = f"{error}: {_WRITES_REFUSED if is_disk_needed else _NOT_IN_MAJORITY}"
                 # This removes the entries from Raft's log in memory. It refuses, and returns False, if the
                 # cluster has other members, because those may have seen the entries.
                 was_discarded = core.discard_unpersisted()
                 if was_discarded:
                     self._fail_discarded(ready.entries)
                     return False
-                if is_needed:
+                if is_disk_needed:
                     # This fails the queued proposals, and all new ones, with NoSpace.
                     self._proposals.set_disk_full(reason=self.disk_full_message)
                 else:
@@ -215,7 +215,7 @@ class LogWriter:
         now = self._time()
         took = self.latency.end(now)
         if took >= SLOW_SECONDS and now >= self._warn_at:
-            self._warn_at = now + _WARN_SECONDS
+            self._warn_at = now + _WARN_INTERVAL_SECONDS
             log.warning(
                 "the disk is slow: a sync of the log took long",
                 seconds=round(took, 1),
