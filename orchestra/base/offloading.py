@@ -19,7 +19,8 @@ OFFLOAD_THRESHOLD_BYTES: Final = 32 << 10
 # Bytes that indicate the start of a value: protobuf's tags and lengths, which are small numbers, and JSON's
 # punctuation.
 _VALUE_MARKS: Final = bytes(range(32)) + b",[{"
-# With this factor, about 750 protobuf values (two marks each) reach the threshold, however short they are.
+# Each of those marks counts as this many bytes of text. So about 750 protobuf values (two marks each) reach
+# the threshold, however short they are.
 _BYTES_PER_MARK: Final = 22
 
 # The function that pauses the current worker thread in favor of the event loop. `compute_in_thread` sets it.

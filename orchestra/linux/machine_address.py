@@ -35,7 +35,10 @@ _REPLY_SIGNATURES: Final = {
 
 
 class LocalVirtualIp:
-    """Manages one virtual IP on this machine. No method blocks on the network, and all can raise OSError."""
+    """Manages one virtual IP on this machine. All methods can raise OSError.
+
+    Only `find_other_owner`, a coroutine, waits for the network.
+    """
 
     def __init__(self, ip: Ip) -> None:
         self.ip = ip
@@ -51,9 +54,9 @@ class LocalVirtualIp:
             raise OrchestraError("--virtual-ip needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW")
         self.remove()
         with Rtnetlink() as kernel:
-            # This is `ip route get`, and `hop.kind` is the route's type, such as unicast, local or broadcast.
-            hop = kernel.next_hop(self.ip)
-        if hop is not None and hop.kind != rtnetlink.UNICAST:
+            # This is `ip route get`. `route.kind` is the route's type, such as unicast, local or broadcast.
+            route = kernel.next_hop(self.ip)
+        if route is not None and route.kind != rtnetlink.UNICAST:
             raise OrchestraError(
                 f"--virtual-ip: {self.ip} is this machine's own or broadcast address: choose an unused one"
             )
@@ -64,11 +67,11 @@ class LocalVirtualIp:
         Returns None if there is no such interface, or if the address is already assigned to this machine.
         """
         with Rtnetlink() as kernel:
-            hop = kernel.next_hop(self.ip)
+            route = kernel.next_hop(self.ip)
             # `is_direct` means that the route has no gateway.
-            if hop is None or hop.kind != rtnetlink.UNICAST or not hop.is_direct:
+            if route is None or route.kind != rtnetlink.UNICAST or not route.is_direct:
                 return None
-            interface_index = hop.link
+            interface_index = route.link
             link = kernel.link(interface_index)
         return link if link.is_ethernet and link.is_up else None
 

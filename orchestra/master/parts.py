@@ -59,22 +59,23 @@ class MasterParts:
         # The port of the master's API, once it listens.
         self.port = 0
         # Called when this master becomes the leader. Returns whether the whole cluster was probably shut down
-        # on purpose: this master was stopped gracefully, and is the first to lead since then. Nodes that have
-        # not reconnected then count as shut down, not as crashed. Only the first call can return True.
+        # on purpose: this master's previous run ended gracefully, and no master is known to have led since.
+        # Nodes that have not reconnected then count as shut down, not as crashed. Only the first call can
+        # return True.
         self.consume_planned_stop: Callable[[], bool] = lambda: False
-        # Returns this process's tasks that run under other supervisors. Only a parent process has any: they
+        # Returns this process's actors that run under other supervisors. Only a parent process has any: they
         # run the child processes and, while this master leads, the health checks and the backups.
         self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
-        # In a child process, this returns the status of the parent process's tasks.
+        # In a child process, this returns the status of the parent process's actors.
         self.parent_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
         # Stops the master's child processes. The default does nothing.
         self.stop_children: Callable[[], Awaitable[None]] = partial(asyncio.sleep, 0)
         # Takes part in the leader election, and runs the control plane while this master leads. It is None
-        # until this process has imported the control plane's modules, which `splitting.py` does on demand.
+        # until this process has imported the control plane's modules.
         self.runner: LeaderRunner | None = None
 
     def actors(self) -> Sequence[ActorStatus]:
-        """Returns the status of all tasks of this process."""
+        """Returns the status of all actors of this process."""
         control_plane = self.runner.actors() if self.runner is not None else ()
         return (*self.supervisor.status(), *control_plane, *self.extra_actors())
 

@@ -110,7 +110,7 @@ class RegistryAccess:
         try:
             return TargetCluster(nodes_of((await (self._client or self.session.client).list(NODE)).items))
         except Forbidden:
-            # `why_none` is for messages that explain why no nodes are known.
+            # `why_none` is the reason that later messages give for not knowing any node.
             return TargetCluster(why_none="you may not list the cluster's nodes")
 
     def _builder(self, source: Path) -> str:
@@ -147,7 +147,7 @@ class RegistryAccess:
         recipe = recipe._replace(builder=self._builder(source), find_cluster=self.cluster)
         if not options.base:
             return recipe
-        # Without --platform, the base image is needed for the platforms of the cluster's nodes.
+        # Without --platform, get the base image for those of the nodes' platforms for which it exists.
         wanted = platforms or platforms_for((await self.cluster()).nodes, given=())
         name, base = await self.find(parse_reference(options.base), wanted, may_lack=not platforms)
         return recipe._replace(base=base, base_is_from_masters=not name.host)
@@ -195,21 +195,21 @@ class RegistryAccess:
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
-        # The sources are the mirrors in the file that --registries names, and then the image's own registry.
-        # A source's `endpoints` are its URLs, each with its connection settings.
-        for source in load_registries(registries_file(self.session)).places(name.qualified()):
-            configured_login = source.endpoints[0].login
+        # The locations are the mirrors in the file that --registries names, and then the image's own
+        # registry. A location's `endpoints` are its URLs, each with its connection settings.
+        for location in load_registries(registries_file(self.session)).places(name.qualified()):
+            configured_login = location.endpoints[0].login
             # The user's logins from Docker's credential helpers and config.json.
-            saved = await saved_logins(source.host, source.repository, warn=errors.append)
+            saved = await saved_logins(location.host, location.repository, warn=errors.append)
             logins = filter(None, (configured_login, *saved))
             # Try each login, and then anonymous access, for as long as the registry refuses them.
             for login in (*logins, None):
-                registry = RegistryClient([replace(endpoint, login=login) for endpoint in source.endpoints])
+                registry = RegistryClient([replace(endpoint, login=login) for endpoint in location.endpoints])
                 await self._stack.enter_async_context(registry)
                 try:
                     image = await transfers.find(
                         registry,
-                        source.repository,
+                        location.repository,
                         name.version,
                         platforms,
                         self.workspace,

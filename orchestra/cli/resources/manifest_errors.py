@@ -64,7 +64,9 @@ async def write_manifest(
 ) -> T:
     """Calls `write(dry_run)`, which sends `obj`, and returns its result.
 
-    Unless --validate is strict, it drops the unknown fields of a custom object with a warning, and retries.
+    Unless --validate is strict, the unknown fields of a custom object cause only a warning: they are removed
+    from `obj`, which is then sent again.
+
     Raises: Reported for validation errors, with their lines in the manifest; ApiError.
     """
     # `manifest` has the object's file (`source`) and line. Its syntax tree (`node`) is kept only for custom
@@ -77,13 +79,13 @@ async def write_manifest(
             raise
         violations = list(error.violations)
     except (Forbidden, InternalError, TooManyRequests) as error:
-        # Only an admission webhook's rejection that does not name the object (`error.name`) is reworded.
+        # An admission webhook's rejection may not say which object it is about (`error.name` is empty). The
+        # manifest's file and line are then put before the message.
         if error.name or " webhook " not in error.message:
             raise
-        # The manifest's position tells the user which object was rejected.
         raise type(error)(f"{manifest.source}:{manifest.line}: {error.message}") from None
+    # UNKNOWN marks a field that is not in the schema, and a ParsedObject is a custom object.
     unknown = [each for each in violations if each.reason == UNKNOWN]
-    # UNKNOWN is the reason for an unknown field, and a ParsedObject is a custom object.
     if unknown and isinstance(obj, ParsedObject) and _drop_unknown(obj, manifest.node, unknown):
         # The server has stopped validating at the unknown fields. Send the object again without them, so that
         # the user gets all errors at once.
@@ -149,7 +151,8 @@ def violation_lines(manifest: ManifestObject, violations: Sequence[Violation]) -
     assert node is not None
     root_causes = [each for each in violations if not any(text in each.message for text in _CONSEQUENCES)]
     # The paths that the user probably meant by misspelled fields. If `spec.nam` is reported as unknown, with
-    # the suggestion "name", then `spec.name` is not also reported as missing.
+    # the suggestion "name", then `spec.name` is not also reported as missing. A top-level field is stored
+    # with a leading dot, as in `.spec`.
     intended_paths = set()
     for each in root_causes:
         if each.reason == UNKNOWN:

@@ -33,9 +33,8 @@ _REFERENCE_FIELD_BY_KIND: dict[Kind, str] = {CONFIG_MAP: "configMapKeyRef", SECR
 
 async def _set_env(session: Session) -> int:
     options = session.options
-    # The arguments that name objects. The other arguments are edits.
-    named = [word for word in session.arguments if "=" not in word and not word.endswith("-")]
-    edits = [*options.env, *(word for word in session.arguments if word not in named)]
+    object_arguments = [word for word in session.arguments if "=" not in word and not word.endswith("-")]
+    edits = [*options.env, *(word for word in session.arguments if word not in object_arguments)]
     if "-" in edits and "-" in options.filename:
         raise UsageError("standard input can hold the manifests or the variables, not both")
     # The edit "-" stands for the lines of standard input.
@@ -54,17 +53,17 @@ async def _set_env(session: Session) -> int:
     if options.list:
         if variables or removed or options.output:
             raise UsageError("--list takes no changes and no --output")
-        return await _list_variables(session, named)
+        return await _list_variables(session, object_arguments)
     if not variables and not removed:
         raise UsageError("at least one change is required: NAME=VALUE sets, NAME- removes; --list prints")
 
     def change(obj: ApiObject) -> None:
-        # The containers and init containers of the pod or its template whose names match the glob pattern.
+        # The containers and init containers of the pod or its template whose names match --containers.
         for container in containers_of(obj, options.containers):
             _update_container(container, variables, removed, overwrite=options.overwrite)
 
     # `action` is printed after the name of each changed object.
-    return await change_all(session, named, change, action="env updated")
+    return await change_all(session, object_arguments, change, action="env updated")
 
 
 def _read_edits_from_stdin() -> list[str]:
@@ -128,9 +127,9 @@ def _update_container(
     container.env.extend([*remaining, *(variable for name, variable in new.items() if name not in present)])
 
 
-async def _list_variables(session: Session, named: Sequence[str]) -> int:
+async def _list_variables(session: Session, object_arguments: Sequence[str]) -> int:
     # Gets the objects that the arguments or flags name.
-    found = await find_targets(session, named)
+    found = await find_targets(session, object_arguments)
     for obj in found.objects:
         for container in containers_of(obj, session.options.containers):
             session.print_line(f"# {kind_of(obj).kind} {obj.metadata.name}, container {container.name}")
@@ -174,7 +173,7 @@ SET_ENV_COMMAND = Command(
     "Update or list the variables of a pod template: NAME=VALUE sets, NAME- removes.",
     f"{TARGETS_USAGE} NAME_1=VAL_1 ... NAME_N- [options]",
     (
-        # The flags that all `set` commands share, such as --all, --dry-run and --filename.
+        # FLAGS are shared by all `set` commands, such as --all and --dry-run. CONTAINERS is --containers.
         *FLAGS,
         CONTAINERS,
         Flag(

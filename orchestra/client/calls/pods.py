@@ -1,4 +1,4 @@
-"""The methods of `Client` for pods: evict, exec, attach and port-forward.
+"""The methods of `Client` that reach pods: evict, exec, attach, port-forward, and scaling up from zero.
 
 Most return an `Exchange`, a bidirectional byte stream that is opened with `async with`.
 """
@@ -42,7 +42,7 @@ class PodCalls:
         request = policy.Eviction(
             metadata=meta.ObjectMeta(namespace=namespace, name=pod), deleteOptions=options
         )
-        # `write` prevents a retry of a call that the server may already have executed.
+        # With `write=True`, the call is not retried if the server may already have executed it.
         answer = await self._connection.unary(
             lambda stubs: stubs.objects.Evict, request, write=True, timeout=timeout
         )
@@ -111,10 +111,10 @@ class PodCalls:
         return Exchange(self._connection, request)
 
     def use_service(self, namespace: str, name: str) -> Exchange:
-        """Scales up a Service's workload that was scaled to zero, and keeps it up while the context is open.
+        """Scales up a Service's workload that was scaled to zero, and keeps it up inside `async with`.
 
         "Scale to zero" is an optional feature of Orchestra that stops a workload's pods while its Service is
-        idle. Entering the context returns once the Service has a ready endpoint, or at once if the workload
+        idle. The `async with` block begins once the Service has a ready endpoint, or at once if the workload
         does not use that feature.
         """
         request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=name))

@@ -39,15 +39,15 @@ class SchedulerCache:
         self._wake = wake
         # The objects with changes to apply, oldest first, as (numeric id of the kind, namespace, name).
         self.dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
-        # The "view": all nodes, and the pods that are bound to each node or have been placed there.
+        # The "view": all nodes, and the pods that are "placed" on each: bound to it, or in `reserved` for it.
         self.view = ClusterView()
         # The algorithm that chooses a node for a pod. The seed varies how it breaks ties.
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
         # The pending pods, including the unschedulable ones.
         self.queue = SchedulingQueue()
-        # Groups pods that fit no node by shape, and checks after a change whether a group fits a node now.
-        # For some pods, such as those with volumes, that check is not enough. `queue.retry_unschedulable`
-        # retries only those pods, and is called after every change that might help them.
+        # Groups the pods that fit no node by shape, and checks after a change whether a group fits now. That
+        # check ignores volumes, NetworkPolicies and preemption. Only the pods that depend on those are
+        # retried by `queue.retry_unschedulable`, which is called after every change that might help them.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}

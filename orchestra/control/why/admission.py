@@ -52,7 +52,7 @@ def validate_locally(obj: ObjectT) -> ObjectT:
 async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool) -> tuple[core.Pod, str]:
     """Returns a draft as the API would store it, and the reason if admission rejects it, or "".
 
-    `may_write` allows a dry-run create. Raises: Invalid.
+    `may_write` allows a dry-run create. Without it, only read requests are sent. Raises: Invalid.
     """
     metadata = draft.metadata
     refusal = ""

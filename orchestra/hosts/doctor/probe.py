@@ -5,7 +5,8 @@ file imports nothing of Orchestra, and must run on Python 3.6. It is run in thre
 target hosts, "dial" on the source hosts, and "stop" on the targets.
 
 Its arguments are the step, a token that identifies the host's listener, and the step's input as JSON. It
-prints the step's result as JSON.
+prints the step's result as JSON. A UDP probe contains its target's token, and a listener ignores any other
+datagram.
 """
 
 import contextlib

@@ -88,7 +88,9 @@ class RegistrySession:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Sends a request, logs in if the server asks for that, and yields the successful response.
 
-        With `repeats` false, it is not retried after a server error, since the server may have acted on it.
+        With `repeats` false, the request is not retried after a server error (5xx) or a dropped connection,
+        since the server may have acted on it.
+
         Raises: RegistryError, also when reading the response fails.
         """
         with as_registry_errors(self.name):
@@ -115,7 +117,7 @@ class RegistrySession:
         """
         retries = Retries(is_last=self._is_last and repeats)
         redirects = 0
-        first = url
+        original_url = url
         may_log_in = True
         while True:
             authorization = "" if scope is None else self._authorizations.get((_origin(url), scope), "")
@@ -144,7 +146,7 @@ class RegistrySession:
                 redirects += 1
                 url = self._redirect(response, redirects)
                 may_log_in = True
-                if scope is None and not _is_within(url, first):
+                if scope is None and not _is_within(url, original_url):
                     method = "GET"
                     headers = {}
                     body = None
@@ -170,9 +172,10 @@ class RegistrySession:
             tls = endpoint.tls or Tls()
             options = {"ssl": _context(tls, endpoint.verifies), "server_hostname": tls.server_name or None}
         proxy = None if endpoint.in_cluster else proxy_for(url.scheme, url.raw_host or "", url.port or 0)
-        connect_s, silence_s = (3, 15) if endpoint.in_cluster else (15, 60)
+        connect_s, read_s = (3, 15) if endpoint.in_cluster else (15, 60)
         # A server responds to an upload only after it has stored the data, which can take minutes.
-        timeout = aiohttp.ClientTimeout(connect=connect_s, sock_read=300 if method == "PUT" else silence_s)
+        timeout = aiohttp.ClientTimeout(connect=connect_s, sock_read=300 if method == "PUT" else read_s)
+        # The headers that are configured for the endpoint are not sent to any other server.
         endpoint_headers = endpoint.headers if _origin(url) == _origin(self._root) else ()
         with contextlib.ExitStack() as stack:
             data = stack.enter_context(body.open("rb")) if isinstance(body, Path) else body
@@ -219,7 +222,7 @@ class RegistrySession:
         refusal = await _error_of(response)
         key = (_origin(response.url), scope)
         async with self._logging_in:
-            # A concurrent request may have logged in already. No login is attempted inside the cluster.
+            # A concurrent request may have logged in already. For an `in_cluster` endpoint, a 401 is final.
             if self._authorizations.get(key, "") == sent and not self.endpoint.in_cluster:
                 self._authorizations[key] = await self._log_in(response, scope)
         if not self._authorizations.get(key):
@@ -334,8 +337,9 @@ def _context(tls: Tls, verifies: bool) -> ssl.SSLContext:
     context = client_context.__wrapped__(tls)
     context.set_alpn_protocols(["http/1.1"])
     if tls.authorities and not tls.server_name:
-        # Trust the system's CAs too: a registry with a private CA may redirect downloads to a public service
-        # such as S3. `server_name` is set for the cluster's built-in registry, which needs only its own CA.
+        # `tls.authorities` are private CAs. Trust the system's CAs too, since the registry may redirect
+        # downloads to a public service such as S3. `server_name` is set for the cluster's built-in registry,
+        # which needs only its own CA.
         context.load_default_certs()
     if not verifies:
         context.check_hostname = False

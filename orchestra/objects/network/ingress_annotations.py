@@ -80,9 +80,9 @@ class IngressSettings:
     # The values of the headers Host and X-Forwarded-Prefix in requests to the backend.
     upstream_host: str = ""
     forwarded_prefix: str = ""
-    # In ingress-nginx, a canary Ingress gets a share of another Ingress's requests. Orchestra refuses it. The
-    # paths of a refused Ingress normally respond with 503, but a canary's rules are dropped altogether, since
-    # they would replace those of the other Ingress.
+    # In ingress-nginx, a canary Ingress repeats a host and path of a main Ingress, and gets a share of its
+    # requests. Orchestra refuses it. The paths of a refused Ingress normally respond with 503, but a canary's
+    # rules are dropped altogether, so that the main Ingress keeps serving those paths.
     is_canary: bool = False
     # Messages for the user, each a sentence without a full stop. With any refusal, the Ingress is not served.
     refusals: list[str] = field(default_factory=list)
@@ -95,7 +95,8 @@ def parse_ingress_settings(annotations: Mapping[str, str]) -> IngressSettings:
     settings.force_ssl_redirect = annotations.get("kubernetes.io/ingress.allow-http") == "false"
     unenforceable = []
     ignored = []
-    # The prefix of ingress-nginx sorts after the older prefix, so its value wins if both are present.
+    # Sorting puts _NGINX_PREFIX after _LEGACY_PREFIX, so that its value wins if both are present. It also
+    # puts "permanent-redirect-code" after "permanent-redirect", whose default code it overrides.
     for key in sorted(annotations):
         domain, _, name = key.rpartition("/")
         if not _CONTROLLER_PREFIXES.fullmatch(domain):

@@ -93,8 +93,8 @@ class ReadIndexState:
 class IncomingSnapshot:
     """A snapshot that a follower is receiving from the leader, in chunks."""
 
-    # Identifies the leader's attempt to send it, as (the leader's term, the attempt's number). Every chunk
-    # carries both. A later attempt has a greater pair.
+    # Identifies one attempt to send the snapshot, by the pair (the leader's term, the attempt's number).
+    # Every chunk carries this pair, and a later attempt has a greater one.
     stream_id: tuple[int, int]
     # How many chunks have been accepted, which is also the sequence number of the next one expected.
     received: int = 0
@@ -135,8 +135,9 @@ class RaftState:
     # On the leader: ticks since its last check that a majority is active. On other members: ticks since the
     # leader's last message or the last restart of the timer.
     #
-    # During an election, it counts down instead while this member writes its vote to disk. After a write of 5
-    # ticks it is -5, so the other voters, whose disks may be just as slow, get 5 extra ticks to answer.
+    # During an election, each tick that this member spends writing its vote to disk subtracts 1 instead.
+    # Starting from 0, a write of 5 ticks leaves -5. So the other voters, whose disks may be just as slow, get
+    # 5 extra ticks to answer.
     election_elapsed: int = 0
     # A member that does not lead starts an election when `election_elapsed` reaches this randomized value.
     election_timeout: int = 0
@@ -171,7 +172,7 @@ class RaftState:
 
     # Conditions that the driver sets.
 
-    # Whether the disk is full, or hangs. A stalled member does not campaign and accepts no snapshot.
+    # Whether this member's disk is full or unresponsive. It then does not campaign, and accepts no snapshot.
     stalled: bool = False
     # Whether the server that runs this member is still filling its informer caches. The leader's server runs
     # the controllers, which need those caches, so a cold member lets the others campaign first.
@@ -181,7 +182,8 @@ class RaftState:
 
     # The index of the last entry that is known to match the log of this term's leader, durable or not.
     received: int = 0
-    # The size of the entries that were appended since the last call of `RaftCore.ready`.
+    # The size of the entries that were appended since the last Ready. While it exceeds
+    # `settings.unwritten_bytes_max`, the follower ignores further entries, which the leader sends again.
     unwritten_bytes: int = 0
 
     # The leader's state.

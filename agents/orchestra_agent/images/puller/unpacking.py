@@ -40,16 +40,16 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     """Unpacks a blob into `folder`, and verifies its digest and its diff id (the digest of the plain tar).
 
     `layer.blob` is the OCI descriptor of the compressed layer. The folder may be used only if this returns.
-    `thresholds` are the free bytes and inodes below which the node evicts pods, or empty for the defaults.
+    `thresholds` is the pair (free bytes, free inodes) below which the node evicts pods, or empty for the
+    default pair.
 
     Raises: LayerRejected, OSError, ImageFailure (the general error for an image that cannot be pulled).
     """
     blob = _StreamDigester(layer.blob.digest)
     archive = _StreamDigester(layer.diff_id)
     entries = 0
-    # The disk space of the files so far, and their total length including sparse holes.
-    size_bytes = 0
-    length = 0
+    disk_bytes = 0
+    length_with_holes = 0
     # `disk_budget.check` fails with ENOSPC when the free space comes close to the thresholds.
     disk_budget = DiskBudget(folder, thresholds)
 
@@ -67,7 +67,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
 
     def check_expansion() -> None:
         """Checks the expansion so far, against decompression bombs, and the free disk space."""
-        check_bytes(archive.byte_count, blob.byte_count)
+        check_bytes(unpacked=archive.byte_count, compressed=blob.byte_count)
         disk_budget.check()
 
     pieces = archive.pass_through(decompressed(blob.pass_through(chunks)), check_expansion)
@@ -75,11 +75,11 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     # The tree writes the archive's entries to disk.
     tree = LayerTree(folder / FILES_FOLDER, count_work)
     for entry in reader:
-        size_bytes += entry.disk_bytes
-        length += entry.size
-        check_bytes(size_bytes, layer.blob.size)
-        # Sparse holes are limited too, because a later copy of a file may fill them.
-        check_length(length)
+        disk_bytes += entry.disk_bytes
+        length_with_holes += entry.size
+        check_bytes(unpacked=disk_bytes, compressed=layer.blob.size)
+        # The holes of sparse files are limited too, because a later copy of a file may fill them.
+        check_length(length_with_holes)
         tree.add(entry, reader.contents(entry))
     # The digests also cover what follows the last entry.
     for _ in pieces:
@@ -93,4 +93,4 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
         # directories that have no entry of their own in the archive, and those that contain whiteouts.
         # `is_opaque` is no longer read. Release 0.4.0 of the node agent requires the key, so it is written in
         # case the node is downgraded.
-        json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)
+        json.dump({"size_bytes": disk_bytes, "is_opaque": False, **tree.finish()}, file)

@@ -16,6 +16,7 @@ def detect_environment(
 ) -> ProxyEnvironment:
     """Inspects the machine, and returns the facts that the proxy's pod manifest depends on.
 
+    node: the node's name.
     folder: the proxy's folder in the node agent's data directory.
     is_isolated: whether the node runs containers in Linux namespaces, and not as plain processes.
     has_relay: whether the node also runs the relay, a second HAProxy that listens on the machine's ports and
@@ -33,13 +34,20 @@ def detect_environment(
         else [each for path in (*program_folders, folder) for each in (path, *path.parents)]
     )
     # Whether the proxy can run as PROXY_USER_ID, an id reserved for it, instead of as the agent's user. An
-    # agent that is not root can switch only to the ids that its user namespace maps: 0 to `count` - 1.
+    # agent that is not root can switch only to the ids that its user namespace maps, which are those below
+    # `agent_namespace.count`.
     can_use_own_user = (is_root or user_ids.agent_namespace.count > PROXY_USER_ID) and all(
         map(_is_world_searchable, required_folders)
     )
-    sockets = str(folder / "sockets") if has_relay else ""
+    sockets_folder = str(folder / "sockets") if has_relay else ""
     return ProxyEnvironment(
-        node, program, tuple(map(str, program_folders)), can_use_own_user, is_isolated, is_root, sockets
+        node,
+        program,
+        tuple(map(str, program_folders)),
+        can_use_own_user,
+        is_isolated,
+        is_root,
+        sockets_folder,
     )
 
 

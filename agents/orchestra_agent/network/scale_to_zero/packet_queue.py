@@ -1,9 +1,9 @@
 """A netfilter queue (NFQUEUE), in which the kernel keeps each packet until the node agent gives a verdict.
 
 Orchestra can scale an idle Service's workload to zero. `packet_holder.py` uses this queue to hold the packets
-for such a Service until it has a pod again. A packet stays in the kernel with its device and its addresses.
-So when it continues, firewalls and NetworkPolicies treat it like any other. When the socket closes, the
-kernel drops the packets that are still queued.
+for such a Service until it has a pod again. The kernel remembers a queued packet's network interface and
+addresses, so once the packet is released, firewalls and NetworkPolicies treat it like any other. When the
+socket closes, the kernel drops the packets that are still queued.
 
 A `NetworkLayout` describes the node's pod network. It has the name of the node's nftables table, and for each
 IP family the IP version and the address of the pods' gateway.
@@ -77,7 +77,7 @@ _FIRST_NUMBER = 0x4F52
 _OFFSET_LIMIT = 8192
 # How many consecutive queue numbers a node tries.
 _ATTEMPTS = 64
-_BUFFER_BYTES: Final = 4 << 20
+_RECEIVE_BUFFER_BYTES: Final = 4 << 20
 
 
 class PacketVerdict(IntEnum):
@@ -99,7 +99,7 @@ class PacketQueue(Netlink):
             # `route_metric` is used here only because it is a number that differs from node to node.
             self._bind(_FIRST_NUMBER + layout.names.route_metric % _OFFSET_LIMIT)
             # Makes the socket non-blocking, for `receive_pending`.
-            self.start_receiving(_BUFFER_BYTES)
+            self.start_receiving(_RECEIVE_BUFFER_BYTES)
         except OSError:
             self.close()
             raise
@@ -109,8 +109,8 @@ class PacketQueue(Netlink):
         settings = (
             encode_attribute(_NFQA_CFG_CMD, struct.pack("!BxH", _NFQNL_CFG_CMD_BIND, 0))
             + encode_attribute(_NFQA_CFG_PARAMS, struct.pack("!IB", _COPIED_BYTES, _NFQNL_COPY_PACKET))
-            # The agent holds at most PACKETS_MAX packets, and drops further ones. The queue needs room for
-            # those too, because the agent must see a packet in order to have its Service scaled up.
+            # The agent leaves at most PACKETS_MAX packets waiting, and gives further ones the verdict DROP.
+            # The queue is longer so that those still reach the agent, which then has their Service scaled up.
             + encode_attribute(_NFQA_CFG_QUEUE_MAXLEN, struct.pack("!I", 2 * PACKETS_MAX))
             + encode_attribute(_NFQA_CFG_MASK, struct.pack("!I", _NFQA_CFG_F_GSO))
             + encode_attribute(_NFQA_CFG_FLAGS, struct.pack("!I", _NFQA_CFG_F_GSO))
@@ -133,26 +133,26 @@ class PacketQueue(Netlink):
             # Other messages are errors about verdicts on packets that the kernel had already dropped.
             if kind == _NFQNL_MSG_PACKET:
                 parts = decode_attributes(body, len(self._header))
-                number, hook = struct.unpack_from("!I2xB", parts[_NFQA_PACKET_HDR])
+                packet_id, hook = struct.unpack_from("!I2xB", parts[_NFQA_PACKET_HDR])
                 data = parts.get(_NFQA_PAYLOAD, b"")
                 size = int.from_bytes(parts.get(_NFQA_CAP_LEN, b""), "big") or len(data)
                 try:
-                    yield _decode(number, data, size, is_forwarded=hook == _NF_INET_PRE_ROUTING)
+                    yield _decode(packet_id, data, size, is_forwarded=hook == _NF_INET_PRE_ROUTING)
                 except (IndexError, struct.error):
-                    self.decide(number, PacketVerdict.DROP)
+                    self.decide(packet_id, PacketVerdict.DROP)
 
     def decide(self, number: int, verdict: PacketVerdict) -> None:
-        """Gives a verdict on the packet with this id. The kernel applies it before this returns."""
+        """Gives a verdict on the packet whose id is `number`. The kernel applies it before this returns."""
         self.send(
             _NFQNL_MSG_VERDICT,
             self._header + encode_attribute(_NFQA_VERDICT_HDR, struct.pack("!II", verdict, number)),
         )
 
 
-def _decode(number: int, data: bytes, size: int, *, is_forwarded: bool) -> Packet:
+def _decode(packet_id: int, data: bytes, size: int, *, is_forwarded: bool) -> Packet:
     """Reads the addresses and ports from the start of an IPv4 or IPv6 packet.
 
-    number: the packet's id in the queue.
+    size: the length of the whole packet, of which `data` may be only the start.
     is_forwarded: whether the packet came in on a network device, and not from a program on the node.
     """
     ip_version = data[0] >> 4
@@ -172,7 +172,7 @@ def _decode(number: int, data: bytes, size: int, *, is_forwarded: bool) -> Packe
     source_port, port = struct.unpack_from("!HH", data, offset)
     # A frontend is the address, protocol and port to which the client connects.
     frontend = NatFrontend(ip_address(destination), protocol, port)
-    return Packet(number, frontend, ip_address(source), source_port, size, is_forwarded)
+    return Packet(packet_id, frontend, ip_address(source), source_port, size, is_forwarded)
 
 
 @netns.in_pod_network
@@ -204,13 +204,13 @@ def open_queue(layout: NetworkLayout) -> PacketQueue:
     return queue
 
 
-def _target_rule(family: int, table: str, number: int) -> bytes:
+def _target_rule(family: int, table: str, queue_number: int) -> bytes:
     """Encodes an nftables rule whose only expression is revision 3 of the iptables target NFQUEUE."""
     target = encode_attribute(_NFTA_TARGET_NAME, "NFQUEUE") + encode_attribute(
         _NFTA_TARGET_REV, struct.pack("!I", 3)
     )
     # A struct xt_NFQ_info_v3: the first queue, the number of queues, and flags.
-    target += encode_attribute(_NFTA_TARGET_INFO, struct.pack("=HHH2x", number, 1, 0))
+    target += encode_attribute(_NFTA_TARGET_INFO, struct.pack("=HHH2x", queue_number, 1, 0))
     expression = encode_attribute(_NFTA_EXPR_NAME, "target") + encode_attribute(
         _NFTA_EXPR_DATA | NESTED, target
     )

@@ -108,15 +108,17 @@ class ObjectFeed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
-        # A reconnecting agent normally gets only the changes that it has missed. But the replay omits earlier
-        # deletions, so tell `Rounds` that an agent whose state is older than now may need all objects again.
+        # A reconnecting agent normally gets only the changes that it has missed. But the replay omits the
+        # objects that were deleted before it. So `Rounds` records the current store revision: an agent that
+        # was last updated at an earlier revision may need all objects again.
         self._rounds.record_subscription()
 
     def start_leading(self) -> None:
         """Starts to drain the pods that were already terminating when this master became the leader."""
         self._drain_notifier.start_leading()
-        found, self._terminating_before_leading = self._terminating_before_leading or {}, None
-        for pod in found.values():
+        terminating = self._terminating_before_leading or {}
+        self._terminating_before_leading = None
+        for pod in terminating.values():
             self._pod_stopping(pod, was_terminating=True)
 
     def stop(self) -> None:
@@ -142,9 +144,10 @@ class ObjectFeed:
         await self.policies.wait_until_applied()
 
     def snapshot(self, node: str, *, keeps_pods: bool = False) -> dict[Hashable, bytes]:
-        """Returns the updates of a node's own objects for its newly connected agent, by their outbox keys.
+        """Returns the updates of a node's own objects for its newly connected agent.
 
-        With `keeps_pods`, the agent already has its pods, and needs only the objects that they refer to.
+        The keys identify the objects. With `keeps_pods`, the agent already has its pods, and needs only the
+        objects that they refer to.
         """
         # These come before the pods, which could not start without them.
         snapshot = self.network.snapshot(node) | self._volumes.snapshot(node) | self._configs.snapshot(node)
@@ -158,8 +161,8 @@ class ObjectFeed:
             # changed Services of these namespaces before the pods, without waiting for the next round.
             session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for stored_pod in pods:
-            # While a pod is held back for its NetworkPolicies, this is its earlier state, or None if it is
-            # new.
+            # The policy feed may hold back a pod's latest state until its NetworkPolicies have been sent.
+            # This is then the pod's previous state, or None for a new pod.
             released_pod = self.policies.visible_state(stored_pod)
             if released_pod is not None:
                 pod = for_agent(released_pod)
@@ -304,6 +307,7 @@ class ObjectFeed:
         if new is None:
             self._rounds.remove(key, encode_update(obj, removed=True), precedes)
         else:
+            # With `deterministic`, every master encodes an object to the same bytes.
             self._rounds.put(
                 key, encode_update(obj, deterministic=True), int(obj.metadata.resourceVersion), precedes
             )
@@ -312,8 +316,8 @@ class ObjectFeed:
 def _needs_resend(old: core.Pod, new: core.Pod) -> bool:
     """Whether a pod with an unchanged spec must be sent again, because the agent must act on its change.
 
-    The agent need not get back a status that it has reported itself. But if the master marks the pod as not
-    ready for a lost node, the pod is sent, since the agent must then report the pod's status again.
+    The agent need not get back a status that it has reported itself. But if the master has lost contact with
+    the node and marks the pod as not ready, the pod is sent, so that the agent reports its status again.
     """
     before = old.metadata
     after = new.metadata

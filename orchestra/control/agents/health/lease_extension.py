@@ -34,9 +34,9 @@ KEY: Final = b"/orchestra/lease-extension"
 class LeaseExtension:
     """Grants extensions, and tracks the longest one that any unexpired lease may have.
 
-    Two copies of that maximum may be too high, but never too low: the stored value, and
-    `liveness.lease_extension_ns`, from which this process's controllers compute when a lost node's lease has
-    expired. `lease_ms` is a lease's normal duration.
+    That maximum is kept in two places, where it may be too high, but never too low: in the key-value store,
+    and in `liveness.lease_extension_ns`. From the latter, this process's controllers compute when the lease
+    of a disconnected agent has expired. `lease_ms` is a lease's normal duration.
     """
 
     def __init__(self, objects: ObjectStore, liveness: Liveness, lease_ms: int) -> None:
@@ -45,7 +45,8 @@ class LeaseExtension:
         self._now_ns = objects.clock.monotonic_ns
         self._liveness = liveness
         self._lease_ms = lease_ms
-        # A lower bound of the stored value.
+        # The value of KEY. After a failed write, which may or may not have been applied, it is the lower of
+        # the two possible values.
         self._stored_ms = 0
         # The revision of KEY when it was last read or written, or 0 if it was absent.
         self._revision = 0
@@ -77,9 +78,11 @@ class LeaseExtension:
     async def grant(self, wanted_ms: int) -> int:
         """Returns the extension for leases renewed now: `wanted_ms`, or less if that cannot be stored."""
         now_ns = self._now_ns()
-        held_ms = max((each for each, expiry_ns in self._expiry_ns.items() if expiry_ns > now_ns), default=0)
-        needed_ms = max(wanted_ms, held_ms)
-        self._liveness.lease_extension_ns = held_ms * NS_PER_MS
+        longest_unexpired_ms = max(
+            (each for each, expiry_ns in self._expiry_ns.items() if expiry_ns > now_ns), default=0
+        )
+        needed_ms = max(wanted_ms, longest_unexpired_ms)
+        self._liveness.lease_extension_ns = longest_unexpired_ms * NS_PER_MS
         if needed_ms != self._stored_ms:
             await self._write(needed_ms)
         granted_ms = min(wanted_ms, self._stored_ms)
@@ -87,7 +90,7 @@ class LeaseExtension:
         return granted_ms
 
     async def _write(self, extension_ms: int) -> None:
-        # A write that reports an error may still be applied, so assume the lower of the old and new values.
+        # This value remains if the write reports an error.
         self._stored_ms = min(self._stored_ms, extension_ms)
         # Comparing the revision keeps a delayed write from overwriting a later one.
         unchanged = Compare(KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)

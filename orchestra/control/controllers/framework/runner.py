@@ -49,7 +49,7 @@ class AnyController(Protocol):
         ...
 
     def pause(self) -> None:
-        """Makes the queue collect keys in a low-priority backlog until `run` is called."""
+        """Gives a low priority to the keys that are queued from now until `run` is called."""
         ...
 
     async def prepare(self) -> None:
@@ -71,8 +71,9 @@ class Controller(Generic[K]):
     If `run` crashes, the manager calls it again. The queue survives that, and each `run` reconciles every key
     of the reconciler's `all_keys()`.
 
-    After a successful reconcile, the cooldown is the larger of `cooldown_ns()` and the `cooldown_ns` in the
-    reconciler's result. If that result asks for an immediate requeue, only its own cooldown applies.
+    After a successful reconcile, the cooldown is the larger of two values: the controller's minimum, which
+    the function `cooldown_ns` returns, and the field `cooldown_ns` of the reconciler's result. If that result
+    asks for an immediate requeue, the minimum does not apply.
     """
 
     def __init__(
@@ -141,7 +142,7 @@ class Controller(Generic[K]):
         try:
             result = await self._reconciler.reconcile(key)
         except (Conflict, PreconditionFailed, NotFound) as error:
-            # Another writer changed the object first. The cache will soon show that change.
+            # Another writer changed the object first. The informer's cache will soon show that change.
             # `retry` requeues the key with back-off, and returns the delay in seconds.
             wait = self.queue.retry(key)
             log_conflict = log.warning if self.queue.retries(key) == CONFLICTS_BEFORE_WARNING else log.debug
@@ -153,6 +154,7 @@ class Controller(Generic[K]):
             else:
                 self._retry(key, error)
             return 0
+        # As in client-go, `forget` resets the key's back-off.
         self.queue.forget(key)
         if result.requeue_after_ns is not None:
             self.queue.add_after(key, result.requeue_after_ns / NS_PER_SECOND)

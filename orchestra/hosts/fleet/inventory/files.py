@@ -2,8 +2,8 @@
 
 The hosts come from command-line arguments, from a YAML file in Orchestra's own format, or from an Ansible
 inventory, which `ansible.py` reads. `docs/inventory.md` describes the formats. A host's `target` is the name
-or address that ssh connects to, and its `address` is where other hosts reach it. Its `name` is that of its
-node, and its `roles` say whether it runs a "master" (control plane), an "agent" (node daemon) or both.
+or address that ssh connects to, and its `address` is where other hosts reach it. Its `name` names its Node
+object, and its `roles` say whether it runs a "master" (control plane), an "agent" (node daemon) or both.
 
 A `TreeNode` here is a parsed YAML value with its line number, not a Kubernetes Node. Its `members` are the
 entries of a mapping, and its `items` are the elements of a list. `mapping_entries` returns the members and
@@ -40,6 +40,7 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # In Orchestra's own format, these keys may be set at the top for all hosts, and also for a single host.
 # "master" and "agent" hold command-line flags for the host's control plane process and for its node agent.
+# "labels" holds the labels of the host's Node, and is merged into "agent" when it is read.
 _SHARED_KEYS = ("user", "port", "ssh-options", "master", "agent", "labels")
 _HOST_KEYS = ("name", "address", "roles", *_SHARED_KEYS)
 # Matches a first line that begins a YAML document, as opposed to Ansible's INI format.

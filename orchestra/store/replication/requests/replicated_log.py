@@ -38,7 +38,7 @@ _LARGE_BATCH_COMMANDS = 32
 _PAUSE_SECONDS = 0.003
 # It also stops at the first check after it has waited this long in total.
 _WAIT_SECONDS_MAX = 0.010
-# A batch does not wait if the pending commands have this size together.
+# A batch does not wait once the commands that are not applied yet total this many bytes.
 _ENOUGH_BYTES = 64 * 1024
 
 
@@ -149,7 +149,7 @@ class ProposalBatcher:
 class ReplicatedLog:
     """Implements the store's protocol `CommandProposer` on Raft, and times out the requests that wait.
 
-    The writes wait in `proposals`, the reads in `reads`, and the requests to the leader in `leader`.
+    Writes wait in `proposals`, and reads in `reads`. `leader` is a client for other requests to the leader.
     """
 
     def __init__(
@@ -195,7 +195,7 @@ class ReplicatedLog:
     def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
         """Queues a command, and returns an awaitable for its result once it is committed and applied.
 
-        `decoded` is the same command as an object, if the caller has it.
+        `decoded` is the same command as an object. If the caller has it, it need not be decoded again.
 
         Raises: CommandRefused, StoreUnavailable, NoSpace.
         """
@@ -203,7 +203,7 @@ class ReplicatedLog:
         if self.proposals.unsent_count >= self.batcher.target_size:
             self.wakeup.wake()
         if self._timer is None:
-            self._expire()
+            self._expire_and_set_timer()
         return answer
 
     async def propose_once(self, command: bytes) -> CommandResult:
@@ -215,11 +215,11 @@ class ReplicatedLog:
         """
         answer = self.proposals.add(command, once=True)
         self.wakeup.wake()
-        self._expire()
+        self._expire_and_set_timer()
         return await answer
 
     async def read_barrier(self) -> None:
-        """Returns when this member has applied every write answered before the call.
+        """Returns when this member has applied every write that was acknowledged to a client before the call.
 
         Raises: StoreUnavailable.
         """
@@ -233,11 +233,11 @@ class ReplicatedLog:
         if self.reads.needs_request:
             self.wakeup.wake()
         if self._timer is None:
-            self._expire()
+            self._expire_and_set_timer()
         await answer
 
     def _is_up_to_date(self) -> bool:
-        """Returns whether this member has certainly applied every answered write, without asking Raft.
+        """Returns whether this member has certainly applied every acknowledged write, without asking Raft.
 
         That is true for the only member of a cluster, once it has applied the entries that it started with.
         Being the only voter is not enough. A learner (non-voting member) serves clients too, and may apply a
@@ -272,7 +272,7 @@ class ReplicatedLog:
         seconds_left: int = (await self.leader.ask(request)).number
         return seconds_left
 
-    def _expire(self) -> None:
+    def _expire_and_set_timer(self) -> None:
         """Fails requests whose deadline has passed, and sets a timer for the next deadline."""
         if self._timer is not None:
             self._timer.cancel()
@@ -285,7 +285,7 @@ class ReplicatedLog:
         ]
         if deadlines:
             # A timer may fire slightly early: the extra millisecond avoids a busy loop.
-            self._timer = self._loop.call_at(max(min(deadlines), now + 0.001), self._expire)
+            self._timer = self._loop.call_at(max(min(deadlines), now + 0.001), self._expire_and_set_timer)
 
     def fail(self, reason: str) -> None:
         """Fails all waiting requests, and every later one."""

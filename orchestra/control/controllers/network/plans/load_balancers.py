@@ -22,7 +22,7 @@ class PoolObserved:
     other_user_of: Callable[[Address], str]
     # Returns whether some Service requests an address as its loadBalancerIP.
     is_requested: Callable[[Address], bool]
-    # The address that was assigned last, by IP version.
+    # For each IP version (4 or 6), the address that any Service was given last.
     last_assigned: dict[int, Address]
 
 
@@ -56,7 +56,8 @@ def has_foreign_ingress(service: core.Service, own_spans: Sequence[Span]) -> boo
     `--load-balancer-pool`, and, after that flag was changed, those of its previous value.
     """
     addresses = ingress_addresses(service)
-    if len(addresses) < len(service.status.loadBalancer.ingress):
+    has_entry_without_ip = len(addresses) < len(service.status.loadBalancer.ingress)
+    if has_entry_without_ip:
         return True
     return not all(is_within(each, own_spans) for each in addresses)
 
