@@ -1,7 +1,7 @@
 """Clocks that components receive as arguments, so that simulations and tests can use virtual time.
 
 A simulation is a test that runs components on an event loop with virtual time. A clock has no method to
-sleep: use `asyncio.sleep`, which follows that virtual time.
+sleep: use `asyncio.sleep`, which in a simulation waits in virtual time.
 """
 
 import time

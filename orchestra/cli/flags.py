@@ -41,7 +41,7 @@ class Flag(NamedTuple):
     # The size of a signed "int", which determines its range.
     bits: int = 32
     # The flags of the daemons, `orchestra master` and `orchestra agent`, can also be set in a YAML file.
-    # If this is set, that file may give a "list" as a map: with "=", the map {a: b} means the item "a=b".
+    # If this is set, that file may give a "list" as a map. With the separator "=", {a: b} is the item "a=b".
     pair_separator: str = ""
     # Validates a value from that YAML file or from an environment variable. Raises: ValueError, UsageError.
     # It must not inspect the local machine (its paths, say), because the file may be meant for another one.
@@ -355,7 +355,8 @@ REGISTRIES = Flag(
 NETWORK = Flag(
     "network",
     "auto: each pod gets its own IP address if the machine supports that. vxlan: the same, but pod traffic "
-    "between nodes always goes through a VXLAN tunnel. host: pods share the node's network.",
+    "between nodes always goes through a VXLAN tunnel. host: pods get no IP addresses of their own, and use "
+    "the node's network.",
     default="auto",
     choices=("auto", "vxlan", "host"),
 )
@@ -366,7 +367,7 @@ METRICS_LISTEN = Flag(
 # machine.
 NODE_LEASE = Flag(
     "node-lease",
-    # This lease is a timeout, not a Lease object (see `objects/pods/fencing.py`).
+    # Despite the flag's name, this is only a timeout, not a Lease object.
     "How long a node may have no contact with a master before it stops its StatefulSet pods. They are "
     "replaced only after that, so that none runs on two nodes at once. In a cluster of more than 1,000 "
     "nodes, this time is automatically extended by up to 90 seconds.",
@@ -375,7 +376,7 @@ NODE_LEASE = Flag(
 )
 NODE_EVICTION_GRACE = Flag(
     "node-eviction-grace",
-    "How long after a node's agent has disconnected the node's pods are replaced.",
+    "How long to wait, after a node's agent has disconnected, before replacing the node's pods.",
     type="duration",
     # In seconds. Orchestra deliberately reacts much sooner than Kubernetes, which waits for minutes.
     default=0.4,

@@ -2,7 +2,8 @@
 
 A "master" is a control-plane server, and an "agent" is the daemon on each node. An agent's "session" is its
 long-lived gRPC stream to the master that runs the controllers. If the agent has connected to another master,
-that one forwards ("relays") the stream.
+that one forwards ("relays") the stream. In the constants `PEER_*`, a peer is another master. Elsewhere it is
+the other side of any connection.
 """
 
 from typing import Final, NamedTuple
@@ -10,7 +11,7 @@ from typing import Final, NamedTuple
 # The largest request. A stored object may have 1.5 MiB, but a batch of pod statuses from an agent, or a large
 # server-side apply, needs more.
 REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024
-# The largest response, such as a page of a list or a batch of watch events. Pages are cut well below it.
+# The largest response, such as a page of a list or a batch of watch events. Pages are kept much smaller.
 RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 # The largest response that gRPC libraries accept by default.
 GRPC_DEFAULT_RESPONSE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -85,8 +86,8 @@ PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_cal
 # For users' clients that know only one master. They ping only while a call, such as a watch or a log stream,
 # is open. The timeout is long, because there is nothing to fail over to, and a busy machine may answer late.
 CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without_calls=False)
-# For the server's side of an HTTP/2 connection that is not gRPC. It carries no agent's session, so a dead
-# peer need not be detected quickly, and curl can take long to answer a ping.
+# For the server's side of an HTTP/2 connection that is not gRPC. A dead peer need not be detected quickly
+# there, and curl can take long to answer a ping.
 WEB_KEEPALIVE: Final = Keepalive(30_000, 60_000, without_calls=True, allows_pauses=True)
 # For the server's side of a user's gRPC connection. It survives a client process that is busy or suspended,
 # and a network outage of 20 s. A machine that has died is detected within 40 s.

@@ -44,9 +44,10 @@ _TARGET_PATHS: Final = {
     r"usr/share/doc/(\w[\w.+-]*)/copyright": r"licenses/\1",
     r"usr/share/common-licenses/(\w[\w.-]*\d|Artistic|BSD)": r"licenses/common/\1",
 }
-# The executable of a packed HAProxy: it runs the real program through the packed loader. At a reload, HAProxy
-# executes its argv[0] again, which is this script. HAProxy's workers are then the shell's children. So the
-# script uses only shell builtins: while waiting for a subprocess, the shell could also reap a worker.
+# The executable of a packed HAProxy, stored at BUNDLE_EXECUTABLE_PATH. It runs the real program through the
+# packed loader. At a reload, HAProxy's main process executes its argv[0], this script, and so becomes a shell
+# whose children are the running workers. The script therefore uses only shell builtins: while waiting for a
+# subprocess, the shell could also reap a worker.
 _LAUNCHER_SCRIPT: Final = b"""#!/bin/sh
 cd -P "${0%/*}/.." || exit
 own=$PWD
@@ -66,9 +67,9 @@ class PackedHAProxy(NamedTuple):
     archive: Path
 
 
-def cached_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> PackedHAProxy | None:
+def cached_haproxy(arch: str, workspace: BuildWorkspace, debian: DebianArchive) -> PackedHAProxy | None:
     """Returns the most recently packed HAProxy for an architecture, however old it is. Raises: OSError."""
-    path = _cache_path(arch, workspace, archive)
+    path = _cache_path(arch, workspace, debian)
     try:
         with tarfile.open(path, "r|gz") as tar:
             first = tar.next()
@@ -78,21 +79,21 @@ def cached_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianArchive)
         return None
 
 
-async def newest_haproxy(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> PackedHAProxy:
+async def newest_haproxy(arch: str, workspace: BuildWorkspace, debian: DebianArchive) -> PackedHAProxy:
     """Returns Debian's newest HAProxy for an architecture. It checks for updates at most once a day.
 
     Raises: OrchestraError, for example for an unsupported architecture; OSError.
     """
     if arch not in ARCHITECTURES:
         raise OrchestraError(f"Orchestra brings none for {arch}")
-    cached = cached_haproxy(arch, workspace, archive)
-    path = _cache_path(arch, workspace, archive)
+    cached = cached_haproxy(arch, workspace, debian)
+    path = _cache_path(arch, workspace, debian)
     if cached and 0 <= time.time() - path.stat().st_mtime < _UPDATE_CHECK_SECONDS:
         return cached
     if not cached:
         workspace.report(f"downloading HAProxy for {arch} from Debian's archive (20 MB)")
     # The result includes the libraries that these packages depend on.
-    packages = await archive.find(_PACKAGES, ARCHITECTURES[arch], workspace)
+    packages = await debian.find(_PACKAGES, ARCHITECTURES[arch], workspace)
     lines = [f"{each.name} {each.version} {each.sha256}\n" for each in packages]
     package_list = "".join(
         ["These packages of Debian 13 have their sources at sources.debian.org.\n", *lines]
@@ -122,12 +123,12 @@ def unpack(packed: PackedHAProxy, folder: Path) -> None:
         each.chmod(0o755)
 
 
-def _cache_path(arch: str, workspace: BuildWorkspace, archive: DebianArchive) -> Path:
+def _cache_path(arch: str, workspace: BuildWorkspace, debian: DebianArchive) -> Path:
     """Returns the path of an architecture's packed HAProxy in the cache."""
     # `workspace.cache_path` updates the modification time of the path that it returns. The packed file is one
     # level below that path, because its own modification time must record the last check for updates.
     return (
-        workspace.cache_path("haproxies", (arch, archive.url, _LAUNCHER_SCRIPT, _TARGET_PATHS))
+        workspace.cache_path("haproxies", (arch, debian.url, _LAUNCHER_SCRIPT, _TARGET_PATHS))
         / "haproxy.tar.gz"
     )
 

@@ -76,6 +76,7 @@ def _compiled(pattern: str, *, is_exception: bool) -> re.Pattern[str]:
             raise ValueError("its [ ] is malformed" if token == "[" else "it ends with a backslash")
         elif token.startswith("["):
             start = "[^" if token.startswith("[^") else "["
+            # Each range is a pair such as ("a", "z"), or ("a", ""). `[-1]` below drops an escaping backslash.
             ranges = _RANGE.findall(token[len(start) : -1])
             parts += [start, *("-".join(re.escape(end[-1]) for end in each if end) for each in ranges), "]"]
         else:

@@ -65,7 +65,7 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     is_wheel = source.suffix == ".whl"
     # `inputs` is part of the cache's key, so that pip runs again when it changes.
     if is_wheel:
-        # The wheel's path, size and timestamps. `executable_entry` is used only to read them.
+        # The wheel's path, size and timestamps. The entry exists only because `fingerprint` needs one.
         inputs = fingerprint([executable_entry(name="", source=source)])
     else:
         # The requirements file and the local files that it names.
@@ -76,11 +76,11 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     if cached.exists():
         return cached
     workspace.report(f"pip installs {source.name} for {target}")
-    target_folder = workspace.new_path()
-    target_folder.mkdir()
+    install_folder = workspace.new_path()
+    install_folder.mkdir()
     # `for_pip` returns the requirements file, or a UTF-8 copy if it has another encoding.
     requirements = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, workspace))]
-    arguments = ["install", "--no-compile", f"--target={target_folder}", *options, *requirements]
+    arguments = ["install", "--no-compile", f"--target={install_folder}", *options, *requirements]
     # `run_pip` returns "" on success, and otherwise the end of pip's output. If pip is not installed, the
     # error message names `needed_by` as the file that requires it.
     failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
@@ -99,10 +99,10 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
             failure = await run_pip(*arguments, needed_by=str(source), cwd=source.parent, markers=markers)
     if failure:
         raise PipInstallError(f"pip cannot install {source} for {target}:\n{failure}")
-    _replace_launchers(target_folder)
-    _remove_local_paths(target_folder)
+    _replace_launchers(install_folder)
+    _remove_local_paths(install_folder)
     # One image can be built for up to TARGETS_MAX kinds of nodes, so the cache keeps that many installations.
-    workspace.add_to_cache(target_folder, cached, count_max=TARGETS_MAX)
+    workspace.add_to_cache(install_folder, cached, count_max=TARGETS_MAX)
     return cached
 
 
@@ -118,6 +118,7 @@ def compiled_packages(folder: Path, target: NodeTarget) -> CompiledPackages:
             if not any("-abi3-" in tag or re.match(r"(py\d\.)?py3-none-", tag) for tag in tags):
                 binds_python = True
             # A statically linked wheel has tags for both glibc and musl. Only the target's library counts.
+            # If no tag names that library, the wheel counts as needing it in any version.
             own = [libc for libc in map(_libc_of, tags) if libc.startswith(target.libc_name or "glibc")]
             libcs.append(min(own, key=version_numbers, default=target.libc_name))
     return CompiledPackages(names, binds_python, max(libcs, key=version_numbers, default=""))
@@ -156,9 +157,9 @@ def _options_for(target: NodeTarget) -> tuple[list[str], dict[str, str]]:
     pip can compile only for the machine that it runs on, so any other target is limited to wheels.
     """
     platform = target.platform
-    own = NodeTarget(platform_of(cpu_architecture()), LOCAL_PYTHON, local_libc())
+    local = NodeTarget(platform_of(cpu_architecture()), LOCAL_PYTHON, local_libc())
     # No options are needed if the target's Python and C library can run what is built for this machine.
-    if sys.platform == "linux" and platform == own.platform and target.satisfies(own):
+    if sys.platform == "linux" and platform == local.platform and target.satisfies(local):
         return [], {}
     machine = _MACHINES.get(platform.architecture, platform.architecture)
     if machine == "arm":

@@ -60,19 +60,19 @@ class Pruner:
                     self._report_unknown(node, key, link)
                     dropped.append(key)
                     continue
-            kind = type(item)
-            if kind is str:
+            item_type = type(item)
+            if item_type is str:
                 continue
-            if kind is dict:
+            if item_type is dict:
                 self.prune_object(
                     child, item, (link, key), child.preserves_unknown, child.is_embedded_resource
                 )
-            elif kind is list:
+            elif item_type is list:
                 self.prune_list(child, item, (link, key), child.preserves_unknown)
             elif item is None:
                 if not child.nullable and child.default is None and child is not _EMPTY_SCHEMA:
                     dropped.append(key)
-            elif kind is int or kind is float:
+            elif item_type is int or item_type is float:
                 value[key] = normalize_number(item)
         for key in dropped:
             del value[key]
@@ -86,12 +86,12 @@ class Pruner:
         child = node.items or _EMPTY_SCHEMA
         keep_unknown = keep_unknown or child.preserves_unknown
         for index, item in enumerate(value):
-            kind = type(item)
-            if kind is dict:
+            item_type = type(item)
+            if item_type is dict:
                 self.prune_object(child, item, (link, index), keep_unknown, child.is_embedded_resource)
-            elif kind is list:
+            elif item_type is list:
                 self.prune_list(child, item, (link, index), keep_unknown)
-            elif kind is int or kind is float:
+            elif item_type is int or item_type is float:
                 value[index] = normalize_number(item)
 
     def _prune_resource_meta(self, value: dict[str, Any], link: PathLink) -> None:
@@ -118,8 +118,8 @@ class Pruner:
         if self._is_reporting:
             self.problems.append(FieldProblem(path_steps(link), message, reason))
         elif not self._quiet and reason != UNKNOWN:
-            # `problems` is full, perhaps of unknown fields, which may cause only warnings. This problem is a
-            # malformed field and must fail the write, so it overwrites the last entry.
+            # `problems` is full, perhaps of unknown fields (reason UNKNOWN), which may cause only warnings.
+            # This problem is a malformed field and must fail the write, so it overwrites the last entry.
             self.problems[-1] = FieldProblem(path_steps(link), message, reason)
 
     def _report_unknown(self, node: SchemaNode, key: str, link: PathLink) -> None:

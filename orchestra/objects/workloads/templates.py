@@ -26,7 +26,7 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
 
 
 def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:
-    """Returns the template as a pod, with the current defaults filled in."""
+    """Returns the template as a pod, with this release's defaults filled in."""
     bare = bare_template(template)
     pod = core.Pod(metadata=bare.metadata, spec=bare.spec)
     set_pod_defaults(pod)
@@ -54,17 +54,17 @@ def forget_copied_requests(
     the result of merging the two. A request counts as a copy if it equals the limit in `old`, and `stated`
     does not set it.
     """
-    before = {container.name: container.resources for container in _containers(old)}
-    written = {container.name: container.resources for container in _containers(stated)}
+    old_by_name = {container.name: container.resources for container in _containers(old)}
+    stated_by_name = {container.name: container.resources for container in _containers(stated)}
     for container in _containers(new):
-        old_resources = before.get(container.name)
-        own_resources = written.get(container.name)
-        if old_resources is None or own_resources is None:
+        old_resources = old_by_name.get(container.name)
+        stated_resources = stated_by_name.get(container.name)
+        if old_resources is None or stated_resources is None:
             continue
         limits = container.resources.limits
         requests = container.resources.requests
         for name, limit in old_resources.limits.items():
-            is_copy = name in requests and requests[name] == limit and name not in own_resources.requests
+            is_copy = name in requests and requests[name] == limit and name not in stated_resources.requests
             if is_copy and (name not in limits or limits[name] != limit):
                 del requests[name]
 

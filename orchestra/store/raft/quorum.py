@@ -20,12 +20,10 @@ def reached_by_majority(configuration: Configuration, reached: Mapping[int, int]
 
     Source: paper §5.3 (commit), §6 (joint consensus).
     """
-    index = _reached_by_majority_of(configuration.voters, reached)
-    return (
-        min(index, _reached_by_majority_of(configuration.outgoing, reached))
-        if configuration.outgoing
-        else index
-    )
+    value = _reached_by_majority_of(configuration.voters, reached)
+    if configuration.outgoing:
+        return min(value, _reached_by_majority_of(configuration.outgoing, reached))
+    return value
 
 
 def _reached_by_majority_of(voters: Iterable[int], reached: Mapping[int, int]) -> int:

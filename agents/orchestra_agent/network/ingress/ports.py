@@ -37,7 +37,7 @@ from orchestra_agent.network.kernel.sockets import bind_error, try_lock_name
 WILDCARD_ADDRESSES: Final = ("0.0.0.0", "::")
 _LOCALHOST: Final = ("127.0.0.1", "::1")
 # The first substitute for a privileged port is 8000 higher: 80 becomes 8080, and 443 becomes 8443.
-_PRIVILEGED = 1024
+_FIRST_UNPRIVILEGED_PORT = 1024
 _SUBSTITUTE_OFFSET = 8000
 _SUBSTITUTES_MAX: Final = 50
 # A port that another program has used must stay free this long before the proxy takes it, because that
@@ -55,7 +55,7 @@ class PortAssignment:
     `listening.py` stores it on disk as JSON, with the names of these three fields as keys.
     """
 
-    # The addresses of each served front. The node reports the port of the first one to the control plane.
+    # The addresses of each served front. The control plane is told the port of a front's first address.
     listening: dict[str, tuple[Address, ...]] = field(default_factory=dict)
     # Why a front is not served.
     unserved: dict[str, str] = field(default_factory=dict)
@@ -92,11 +92,12 @@ class PortChooser:
         # When the proxy last listened on each address. The proxy closes a socket a moment after it is told
         # to, and meanwhile that socket must not be mistaken for another program's.
         self._recently_bound: dict[Address, float] = {}
-        # The remaining fields are valid during one call of `choose`.
+
+        # The four fields below are reset by each call of `choose`. The first two hold its arguments.
         self._address = ""
+        self._host_ports: Mapping[int, str] = {}
         # The addresses on which the proxy listens now.
         self._bound: set[Address] = set()
-        self._host_ports: Mapping[int, str] = {}
         # Maps each port of the node that has been assigned so far to the port that clients call: {8080: 80}.
         self._used: dict[int, int] = {}
 
@@ -163,7 +164,7 @@ class PortChooser:
         addresses = []
         why = ""
         is_movable = not front.target_port and front.port not in self._port_overrides
-        first = preferred + _SUBSTITUTE_OFFSET if preferred < _PRIVILEGED else preferred + 1
+        first = preferred + _SUBSTITUTE_OFFSET if preferred < _FIRST_UNPRIVILEGED_PORT else preferred + 1
         substitutes = range(first, min(first + _SUBSTITUTES_MAX, 1 << 16)) if is_movable else ()
         # A front keeps its substitute port even after it gets the preferred one, as clients may still use it.
         kept = [port for port in dict.fromkeys(port for _, port in before) if port in substitutes]
@@ -213,7 +214,8 @@ class PortChooser:
     def _check_free(self, hosts: tuple[str, ...], port: int) -> list[Address]:
         """Checks that a port is free on these addresses, and returns them with the port.
 
-        An IPv6 address is omitted if the machine has no IPv6. Raises: _PortUnavailable.
+        A machine may lack IPv6, so "::" or "::1" is omitted if it cannot be bound for a reason other than a
+        taken port or a missing privilege. Raises: _PortUnavailable.
         """
         if (hosts[0], port) in self._bound:
             return [(host, port) for host in hosts if (host, port) in self._bound]
@@ -250,8 +252,8 @@ class PortChooser:
         hosts = tuple(host for host in _LOCALHOST if host != self._address)
         is_bound_already = (hosts[0], port) in self._bound
         if port not in self._localhost_locks:
-            # The nodes of one cluster share the first three bytes of their addresses. One lock picks a node
-            # within the cluster, and a second lock picks a cluster within the machine.
+            # The nodes of one cluster share the first three bytes of their addresses. They compete for
+            # `cluster_lock`. Its holder competes with the machine's other clusters for `machine_lock`.
             cluster_lock = _try_lock(f"{port}-{self._address.rpartition('.')[0]}")
             machine_lock = cluster_lock and _try_lock(str(port))
             if cluster_lock and machine_lock:

@@ -17,7 +17,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.http2.base_connection import ExplainedConnectionError
 from orchestra.aio.rpc.http2.certificates import ALPN, authority_of, cause_of
 
-# The content types that a TLS connection's first byte can have. Source: RFC 8446 §5.1.
+# The TLS record types that a connection's first byte can have. Source: RFC 8446 §5.1.
 HANDSHAKE: Final = 0x16
 _ALERT: Final = 0x15
 _RECORD_BYTES_MAX: Final = 1 << 14
@@ -71,6 +71,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._tls = context.wrap_bio(self._incoming, self._outgoing, self._server_side, server_name)
         # The socket's transport.
         self._raw: Any = None
+        # The bytes received during the handshake, and those counted toward _CONTROL_OUTPUT_BYTES_MAX.
         self._handshake_bytes = self._control_output_bytes = 0
         # Whether `protocol.connection_made` has been called.
         self._is_connected = False
@@ -78,6 +79,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._is_open = False
         # The reason for closing, which `connection_lost` passes to the protocol.
         self._failure: Exception | None = None
+        # The most plain text in one outgoing TLS record.
         self._record_bytes = _SMALL_CHUNK_BYTES if use_small_buffers else _RECORD_BYTES_MAX
         self._chunk_bytes = _SMALL_CHUNK_BYTES if use_small_buffers else _CHUNK_BYTES
 

@@ -19,9 +19,10 @@ from orchestra.control.agents.sessions import SessionTable
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 
-# How many nodes are asked at once to test all masters. Each costs every master a TLS handshake.
+# The most nodes that are asked at once to test all masters. Each node makes a TLS handshake with every
+# master.
 NODES_MAX: Final = 100
-# A little longer than an agent waits for a connection.
+# How long to wait for the nodes' reports: a little longer than an agent's timeout for connecting.
 _ANSWER_SECONDS: Final = 3.5
 
 
@@ -64,7 +65,7 @@ class MasterReachability:
                         await answer.wait()
 
     def detours(self) -> Iterator[api.Detour]:
-        """Yields an entry for each node that has failed to reach a master, for display to users."""
+        """Yields a `Detour`, a report for users, for each node that has failed to reach a master."""
         for session in self._sessions:
             if session.heartbeat is not None and session.heartbeat.unreached_masters:
                 reported = session.heartbeat.unreached_masters

@@ -9,6 +9,8 @@ Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a war
 progress) or IDLE (only a remark). `is_minor` marks a BUSY result that is harmless or will probably go away,
 for example in the first seconds (GRACE_NS) after an object was created. An Observation may also list the RBAC
 permissions that a user needs to see its text. `sentence("no port")` returns "No port."
+
+`content_of` returns a Gateway API object's fields, such as "spec" and "status", as a JSON dictionary.
 """
 
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -60,6 +62,7 @@ class EntryPoint:
     summary: str = ""
     # What is wrong with the object itself, the worst first.
     observations: list[Observation] = field(default_factory=list)
+    # For an Ingress or a route: which hosts and paths go to which backends.
     rules: Sequence[RouteRule] = ()
     # Whether Orchestra's proxy serves it, as opposed to another controller.
     is_ours: bool = False
@@ -98,6 +101,7 @@ class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
     def __init__(self, sources: InsightSources, now_ns: int) -> None:
+        # `hub` is the server to which the nodes connect. Only its informers are needed here.
         self._informers = sources.hub.informers
         # The in-memory state of Orchestra's Ingress and Gateway controllers, which are together called the
         # "edge". It is None until they start, when the cluster first has an Ingress or the Gateway API CRDs.
@@ -116,7 +120,8 @@ class EntryPointChecks:
         for cache in caches:
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
-                # Yields to the event loop now and then, so that a long pass does not block other tasks.
+                # Yields to the event loop once the time budget for answering API calls (`for_response`) is
+                # spent, so that a long pass does not block other tasks.
                 await yield_if_due(for_response=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
@@ -299,6 +304,7 @@ class EntryPointChecks:
         spec = content["spec"]
         statuses = content.get("status", {}).get("parents", ())
         entry = EntryPoint(name, rules=rules_of_route(name.namespace, spec))
+        # "" stands for any host.
         hostnames = [str(each) for each in spec.get("hostnames") or ("",)]
         hosts = dict.fromkeys(filter(None, hostnames))
         is_new = self._is_younger(obj, GRACE_NS)
@@ -310,8 +316,9 @@ class EntryPointChecks:
             if (parent.get("group", GROUP), parent.get("kind", GATEWAY)) != (GROUP, GATEWAY):
                 continue
             key = _parent_key(parent, name.namespace)
-            gateway = await self._parent(key[:2])
-            gateway_name = f"Gateway {key[0]}/{key[1]}"
+            gateway_namespace, parent_name, section, port = key
+            gateway = await self._parent((gateway_namespace, parent_name))
+            gateway_name = f"Gateway {gateway_namespace}/{parent_name}"
             status: Json = next(
                 (it for it in statuses if _parent_key(it["parentRef"], name.namespace) == key), {}
             )
@@ -331,7 +338,6 @@ class EntryPointChecks:
                 )
             else:
                 attached.append(gateway_name)
-                section, port = key[2:]
                 listeners = [
                     it for it in gateway.listeners if section in ("", it.name) and port in (0, it.port)
                 ]
@@ -366,9 +372,9 @@ class EntryPointChecks:
         if _is_condition_true(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
         source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
-        # `conflicts_of` returns the conflicts that this route has lost: an older route has a rule for the
-        # same requests, so this route's rule is not served. The condition Accepted is still true in that
-        # case, but its message describes the conflict.
+        # `table` is the routing table of all Ingresses and routes. `conflicts_of` returns the conflicts that
+        # this route has lost: an older route has a rule for the same requests, so this route's rule is not
+        # served. The condition Accepted is then still true, but its message describes the conflict.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
 
@@ -411,7 +417,7 @@ def _gateway_faults(
 ) -> Iterator[Observation]:
     """Yields the faults of a Gateway that concern a route. `hosts` has the route's hosts at each listener."""
     name = gateway.entry.name
-    # The caller needs the RBAC permission to list the Gateways of that namespace.
+    # To see these texts, a user needs the RBAC permission to list the Gateways of that namespace.
     permissions = (Attributes("list", GROUP, "gateways", name.namespace),)
     for each in (*gateway.observations, *(it for listener in listeners for it in listener.observations)):
         yield replace(

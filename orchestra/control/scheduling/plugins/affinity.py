@@ -26,10 +26,10 @@ class NodeAffinity:
         return None if shape.affinity is None or affinity_allows(shape.affinity, node) else REJECTION_REASON
 
     def score(self, candidates: Candidates) -> NodesByValue:
-        """Sums the weights of the preferred terms that a node matches, as a percentage of the best sum."""
+        """Sums the weights of the preferred terms that a node matches. The highest sum scores MAX_SCORE."""
         # `view` is the scheduler's model of the cluster. `nodes` are those that have passed the filter
         # plugins. Unlike in Kubernetes, they may still lack the free CPU or memory for the pod.
-        view, shape, nodes, _ = candidates
+        view, shape, nodes, _find_node = candidates
         if shape.affinity is None:
             return {}
         preferred = shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
@@ -46,5 +46,4 @@ class NodeAffinity:
         _, highest = candidates.value_range({weight: group & nodes for weight, group in weights.items()})
         if not highest:
             return {}
-        # Returns {points: set of nodes}.
         return map_values(weights, lambda weight_sum: MAX_SCORE * weight_sum // highest)

@@ -1,8 +1,8 @@
 """A cache of the webhook configurations, admission policies and policy bindings, in each API server.
 
 Each write of such a configuration also writes the key STAMP_KEY. The "stamp" is the mod revision of that key,
-and so identifies one state of all configurations. The transaction of every other write checks that the stamp
-is still that of the cache; if not, the cache is refreshed and the write is retried.
+and so identifies one state of all configurations. A write of any other kind of object checks, in its
+transaction, that the stamp is still that of the cache. If not, the cache is refreshed and the write retried.
 
 A configuration is therefore in effect on every master (control plane server) as soon as its write returns,
 even on a master that has just started. This needs no watch, and no read while nothing changes.
@@ -45,8 +45,8 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# An extra operation for the transaction that writes a configuration, so that the stamp changes. Extra
-# operations are passed as a `ReservationSet`. Despite its name, `released` takes any unconditional operation.
+# Added to the transaction that writes a configuration, so that the stamp changes. Nothing is reserved or
+# released here: `ReservationSet.released` is simply where a write carries extra, unconditional operations.
 STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 

@@ -39,6 +39,7 @@ _DAMAGED: Final = "?"
 
 @lru_cache(16_384)
 def _node_in(excerpt: bytes) -> str:
+    """Decodes a result of `_make_excerpt`. All pods of a node have the same one, so it is cached."""
     return core.Pod.FromString(excerpt).spec.nodeName
 
 
@@ -66,17 +67,17 @@ class NodeIndex:
         self._building: asyncio.Task[None] | None = None
 
     async def keys_on(self, node: str) -> tuple[list[bytes], int] | None:
-        """Returns the sorted keys of a node's pods, and the current revision at which they are valid.
+        """Returns the sorted keys of a node's pods, and the store's revision, as of which they are listed.
 
         Returns None while the index is being built. Raises: Unavailable, DeadlineExceeded.
         """
         if self._building is not None:
             return None
-        known = self._revision
+        indexed_revision = self._revision
         start, end = self._range
         # This read gets the store's current revision. If the index is not built yet, it also counts the pods,
         # to decide whether to build it in the background. An empty range end reads only the one key `start`.
-        range_end = b"" if known else end
+        range_end = b"" if indexed_revision else end
         found = await self._store.range(Range(start, range_end, count_only=True))
         if found.count > INLINE_BUILD_PODS_MAX:
             # The empty context keeps the task from inheriting the context variables of this request.
@@ -85,7 +86,7 @@ class NodeIndex:
             )
             return None
         async with self._lock:
-            if found.revision < known:
+            if found.revision < indexed_revision:
                 # The revision went back, as when the store is an etcd cluster that was restored from backup.
                 self._revision = self._partial_revision = 0
             if not (
@@ -122,8 +123,8 @@ class NodeIndex:
                     return False
                 self._partial_revision = max(self._partial_revision, batch.revision)
                 for event in batch.events:
-                    # Yields to the event loop if too much time was spent in this iteration of it. Work for
-                    # which an API client waits (`for_response`) has a time limit apart from background work.
+                    # Yields to the event loop once this loop iteration's time budget is spent. `for_response`
+                    # selects the budget for answering API calls, instead of that for background work.
                     await yield_if_due(for_response=True)
                     if event.type is EventType.DELETE:
                         self._remove(event.kv.key)

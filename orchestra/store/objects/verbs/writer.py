@@ -5,15 +5,16 @@ a write request from the stored object. `Retrier` calls it, passes the request t
 (defaulting, admission, validation and commit; see `writes/chain.py`), and calls it again after a conflict.
 "Plugins" are admission plugins, and a "review" is admission by webhooks and admission policies.
 
-`write_options.view` describes the API version that the request uses, such as autoscaling/v1. It is None if
-the writer works with the version in which the object is stored.
+`write_options.view` describes the API version that the request uses, such as autoscaling/v1. For a built-in
+kind, None means the version in which the object is stored.
 
 `write_options.strict` is true for all REST requests, and for writes of custom objects through Orchestra's own
-gRPC API. Such a write is validated exactly as in Kubernetes, with the extra checks of the module `strict`.
-For backward compatibility, other writes only get a warning for errors that Orchestra 0.4.0 did not detect.
+gRPC API. Such a write is validated exactly as in Kubernetes. For backward compatibility, other writes only
+get a warning for errors that an earlier release, Orchestra 0.4.0, did not detect.
 
 `estimate_work_bytes` and `weight_of` estimate the CPU cost of processing data. The estimate is the data's
 size in bytes, or more if it has many small values. Work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
+`run_pure_for_kind` queues such work, with separate queues for built-in and for custom kinds.
 """
 
 import asyncio
@@ -88,11 +89,11 @@ MakeObject = Callable[[ObjectT, WriteOptions], ObjectT | None]
 class Writer:
     """The base class of ObjectStore, with the basic write verbs. `plugins` run after the built-in plugins.
 
-    A custom object is written in the version `write_options.view`, or in its own apiVersion if that is None.
-    All verbs except the deletes return the object in that version.
+    A custom object is passed to a verb in the API version `write_options.view`, or in its own apiVersion if
+    that is None. All verbs except the deletes return the object in that version.
     """
 
-    # ObjectStore sets these three. The first has all known kinds, built-in and custom.
+    # ObjectStore sets these three attributes. `kinds` has all known kinds, built-in and custom.
     kinds: Registry
     # The client for calls to webhooks, which custom kinds need for their conversions.
     remote: ExtensionClient
@@ -112,7 +113,8 @@ class Writer:
     ) -> None:
         """Creates the parts of the write chain.
 
-        store: the key-value store, wrapped to add deadlines and to reject the writes of a deposed leader.
+        store: the key-value store, wrapped to add deadlines, and to reject the writes of controllers whose
+            server has lost the leader election.
         make_review_dispatcher: creates the object that finds the webhooks and policies for each request.
         defined: the cache of the CustomResourceDefinitions.
         """
@@ -144,8 +146,7 @@ class Writer:
             self.review_dispatcher,
             defined,
         )
-        # `pipeline` has the writes that still wait for their commit. See the comment on pipelining in
-        # `patch`.
+        # `pipeline` has the writes that still wait for their commit. A patch can build on their results.
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock, kinds)
 
@@ -178,7 +179,10 @@ class Writer:
         return uuid4_of(self.rng.getrandbits(128))
 
     def _prepare_create(self, obj: ObjectT) -> ObjectT:
-        """Returns a new object with the server-assigned metadata, such as uid and creationTimestamp."""
+        """Returns a new object with the server-assigned metadata, such as uid and creationTimestamp.
+
+        ClusterIpAllocator calls it for the IPAddress objects that it creates.
+        """
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
     async def create(
@@ -318,8 +322,8 @@ class Writer:
                     kind,
                     old,
                     # `converted` is `old`, converted to the request's API version. The lambda returns the new
-                    # object and its managedFields, for which None means that `update` computes them.
-                    lambda _, attempt_options, converted: (make(converted, attempt_options), None),
+                    # object, and None to let `update` compute its managedFields.
+                    lambda _scope, attempt_options, converted: (make(converted, attempt_options), None),
                     subresource,
                     dry_run,
                     write_options,
@@ -543,6 +547,7 @@ class Writer:
                 if is_cache_current:
                     raise
             else:
+                # `put_new` also overwrites existing keys.
                 commit = await self._committer.put_new(EVENT, values, dummy.precondition_comparisons)
                 if commit.succeeded:
                     return commit.revision

@@ -50,7 +50,8 @@ class WatcherIndex(Generic[GroupT]):
         self.by_filter: dict[Filter, GroupT] = {}
         # The groups by namespace ("" for all), then by term, then by filter.
         self._index: dict[str, dict[Term, dict[Filter, GroupT]]] = {}
-        # The number of filters for each type of term. Only terms with a node or a label need decoded objects.
+        # The number of filters for each type of term. A changed object is decoded only if some filter is
+        # indexed by a node or a label.
         self._term_counts: Counter[str] = Counter()
 
     def add(self, object_filter: Filter, group: GroupT) -> None:

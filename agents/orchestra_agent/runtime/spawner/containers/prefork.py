@@ -10,10 +10,11 @@ other, which Kubernetes lacks, has no image: it runs a program that is installed
 process as PID 1. One process is kept ready for each kind that the node uses, or several while many pods
 start.
 
-`NodeRootfs` has the parts that the root file systems of all containers share, and `PodRootfs` those of one
-pod, such as its /etc/hosts. `child.begin` takes the first half of a start. `child.run` takes the rest and
-executes the container's program, or writes the failure to `status_fd`. After a fork, `take_page_faults` makes
-the kernel copy the copy-on-write pages in advance, so that page faults do not delay a start later.
+`node` (a `NodeRootfs`) has the parts that the root file systems of all containers share, and `pod` (a
+`PodRootfs`) those of one pod, such as its /etc/hosts. `child.begin` performs the first half of a start.
+`child.run` performs the rest and executes the container's program, or writes the failure to `status_fd`.
+After a fork, `take_page_faults` triggers the copy-on-write faults in advance, so that they do not delay a
+start.
 """
 
 from __future__ import annotations
@@ -189,7 +190,7 @@ class PreforkedProcess:
         message = (
             config,
             tags[0],
-            [kind for _, kind in namespaces],
+            [clone_flag for _, clone_flag in namespaces],
             pod.state(),
             list(tmpfs),
             stdio[0] >= 0,
@@ -229,8 +230,10 @@ class PreforkedProcess:
     def reaped(self, pid: int) -> None:
         """Notes that a child of the spawner has ended."""
         if pid and pid == (self.pause_pid or self.pid):
+            # PID 1 has ended, so the kernel has killed everything else in its namespace.
             self._forget()
         elif pid and pid == self.pid:
+            # The pause process is still running.
             self.end()
 
     def end(self) -> None:
@@ -260,14 +263,14 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
             for fd in fds:
                 # Before Python 3.12 recv_fds ignores MSG_CMSG_CLOEXEC.
                 os.set_inheritable(fd, False)
-            received_config, tag, kinds, pod, tmpfs, has_stdin = marshal.loads(data)
+            received_config, tag, clone_flags, pod, tmpfs, has_stdin = marshal.loads(data)
             config: ProcessConfig = received_config
             config["cgroup_files"] = _once_created(spawner, config["cgroup_files"])
             status_fd, *fds = fds
             stdin = fds.pop(0) if has_stdin else -1
             stdout, stderr, *fds = fds
-            namespaces = fds[: len(kinds)]
-            mounts = fds[len(kinds) :]
+            namespaces = fds[: len(clone_flags)]
+            mounts = fds[len(clone_flags) :]
 
             # `child.run` calls this in place of `child.begin`, which this process has called above.
             def begin(*_: object) -> None:
@@ -279,7 +282,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
             child.run(
                 config,
                 tag=tag,
-                namespaces=list(zip(namespaces, kinds, strict=True)),
+                namespaces=list(zip(namespaces, clone_flags, strict=True)),
                 node=node,
                 pod=PodRootfs.restored(pod),
                 # -1 means none to join. Only an exec into a running container joins a mount namespace.
@@ -293,7 +296,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
 
 
 def _once_created(spawner: socket.socket, cgroup_files: Iterable[str]) -> Iterator[str]:
-    """Yields the files for joining the container's cgroups, once the spawner has created these."""
+    """Waits until the spawner has created the container's cgroups, then yields the files for joining them."""
     if not spawner.recv(1):
         raise ProcessLookupError(errno.ESRCH, "the container's control groups could not be made")
     yield from cgroup_files

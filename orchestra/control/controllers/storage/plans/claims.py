@@ -6,9 +6,9 @@ Binding takes two writes, and each fails if its object has changed since it was 
 *reserved*: its claimRef gets the claim's uid. Then the claim's volumeName is set, which happens only once.
 Pods use only a claim and a volume that refer to each other.
 
-A `BinderStep` has a verb, the object to write, and an Event to record. The verb "status" means an update of
-the status subresource. Unlike Kubernetes, Orchestra has a built-in provisioner, which creates volumes that
-are folders on one node.
+A `BinderStep` has a verb, the object to write, and an Event to record. Without a verb, nothing is written.
+The verb "status" means an update of the status subresource. Unlike Kubernetes, Orchestra has a built-in
+provisioner, which creates volumes that are folders on one node.
 """
 
 from collections.abc import Sequence
@@ -83,8 +83,8 @@ def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
             event=("Normal", "InUse", f"the claim stays until the pod {min(observed.users)} is gone")
         )
     # Before the claim disappears, record its deletion in the volume's annotation CLAIM_DELETED. Unlike in
-    # Kubernetes, the reclaim policy Delete needs that proof, because a claim can also be missing after the
-    # cluster was restored from an older backup. The annotation's value is "VOLUME_UID/CLAIM_UID".
+    # Kubernetes, a missing claim alone does not trigger the reclaim policy Delete, because a claim can also
+    # be missing after the cluster was restored from an older backup.
     for volume in observed.reserved:
         is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
         if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:
@@ -135,6 +135,7 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
     elif volumes.is_external(storage_class):
         return _ask_provisioner(claim, storage_class)
     else:
+        # "" if the built-in provisioner can create a volume for this claim.
         why = matching.why_not_provisioned(claim, storage_class)
         if not why and node is not None and matching.is_in_topology(storage_class, node.metadata.labels):
             if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:

@@ -14,13 +14,16 @@ from orchestra.control.edge.gateways.plans.inputs import Fact, ResourceRef
 
 # The range lies above the NodePorts and Linux's ephemeral ports.
 TARGET_PORTS: Final = range(61_000, 65_536)
-# The planner plans a Gateway again when one of its inputs changes, and a `Fact` is the key of such an input.
+# The planner recomputes a Gateway's desired state when one of its inputs changes. A `Fact` is an input's key.
 # This one is an input of each Gateway that got no target port, and counts as changed when a port is freed.
 FREE_PORT_FACT: Final[Fact] = ("free target port",)
 
 
 class TargetPorts:
-    """The allocator. A search starts at a hash of the Gateway and port, so freed ports are rarely reused."""
+    """The allocator.
+
+    The search for a free port starts at a hash of the Gateway and its port, so freed ports are rarely reused.
+    """
 
     def __init__(self, ports: range = TARGET_PORTS) -> None:
         self._ports = ports
