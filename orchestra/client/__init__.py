@@ -12,9 +12,9 @@
 
     asyncio.run(main())
 
-The addresses are those of the cluster's masters (API servers). To reach the processes in pods, use
-`client.logs`, `client.exec`, `client.attach` and `client.port_forward`. `proxy_request` sends an HTTP request
-to a pod or a Service.
+`Client` takes the address of one or more of the cluster's masters (API servers). To reach the processes in
+pods, use `client.logs`, `client.exec`, `client.attach` and `client.port_forward`. `proxy_request` sends an
+HTTP request to a pod or a Service.
 
 An `Exchange` is a two-way stream to a command, to an attached container or to a port of a pod. An `Output` is
 one chunk of bytes received from it. A `CommandResult` has a finished command's exit code and whole output.

@@ -60,13 +60,13 @@ class AgentParts:
     """The components of one agent. Those that need the container runtime exist only after `assemble`."""
 
     def __init__(
-        self, settings: AgentSettings, clock: Clock, handler: Callable[["AgentParts"], SessionHandler]
+        self, settings: AgentSettings, clock: Clock, make_handler: Callable[["AgentParts"], SessionHandler]
     ) -> None:
-        """`handler` creates the object that dispatches the master's messages to these components."""
+        """`make_handler` creates the object that dispatches the master's messages to these components."""
         self.settings = settings
         self.clock = clock
         self.reporter = NodeReporter(self)
-        # Identifies this run of the agent, by which a master detects two machines with the same node name.
+        # A random id of this agent process. It lets a master detect two agents with the same node name.
         self.instance = os.urandom(8).hex()
         # Runs the background tasks, and restarts those that crash.
         self.supervisor = Supervisor(f"agent/{settings.name}")
@@ -83,7 +83,7 @@ class AgentParts:
         # The gRPC stream to the leading master. Its `outbox` queues everything that the agent reports.
         self.session = MasterSession(
             settings.masters,
-            handler(self),
+            make_handler(self),
             # The masters' addresses that an earlier agent process on this node has saved.
             stored_masters=identity.masters,
             on_unauthorized=identity.on_unauthorized,
@@ -93,8 +93,8 @@ class AgentParts:
             # Whether the connection also carries logs or exec, which a switch to another master would end.
             has_streams=lambda: self.streams.is_busy,
         )
-        # Orchestra can scale an idle workload to zero. When traffic arrives for such a workload, the `waker`
-        # asks the master to start it again.
+        # Orchestra can scale an idle workload to zero. `scale_to_zero.waker` is the component that asks the
+        # master to start such a workload again when traffic arrives for it.
         self.scale_to_zero = ScaleToZeroLoader(self.node_port_proxy.catalog, self.session.outbox)
         self.node_port_proxy.enable_scale_to_zero(lambda: self.scale_to_zero.waker)
         # The node's image store, which also shares images with other nodes.
@@ -103,13 +103,15 @@ class AgentParts:
         self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
         # Builds the agent's Kubernetes Events, and counts their repetitions.
         self.events = EventCorrelator(settings.name, self.clock)
-        # The on-disk copy of the node's objects, from which it starts without a master.
+        # The on-disk copy of the node's pods, Services and so on. With it, the agent can start the pods even
+        # if no master is reachable.
         self.store = NodeStateStore(settings.data_dir / "kept")
         # If hostNetwork pods cannot reach cluster IPs, this gives each Service a loopback address instead,
         # and writes the Services' names into those pods' /etc/hosts.
         self.fallback = Fallback(
             settings,
             self.node_port_proxy,
+            # Returns the pods that have no network namespace of their own.
             self.registry.on_host_network,
             self.reporter.record,
             self.store.save_loopback,
@@ -124,7 +126,7 @@ class AgentParts:
 
         The node's "lease" is not a Kubernetes Lease. It is the masters' promise not to start the node's pods
         elsewhere until a certain time. Pods with the annotation `orchestra.dev/at-most-one: "true"` run only
-        while it lasts. `lease_ns` is the expiry of the lease from before this agent process started.
+        while it lasts. `lease_ns` is the expiry time (CLOCK_BOOTTIME) of the previous agent process's lease.
         """
         settings = self.settings
         self.runtime = runtime
@@ -147,7 +149,7 @@ class AgentParts:
             save_topology=self.store.save_network,
             save_policies=self.store.save_policies,
             record_event=self.reporter.record,
-            ranges_changed=self._ranges_changed,
+            ranges_changed=self._pod_cidrs_changed,
             is_connected=lambda: self.reporter.connected,
         )
         self.network = NodeNetwork(
@@ -230,6 +232,7 @@ class AgentParts:
         # Measures the pods' resource usage.
         self.pod_meter = PodMeter(runtime, self.clock)
         self.evictions = EvictionManager(self.context, self.registry, self.reporter.node_changed)
+        # Returns the Node's pressure conditions that are true now, such as MemoryPressure.
         self.context.pressure_conditions = self.evictions.current
         self.status = NodeStatus(
             settings,
@@ -253,6 +256,6 @@ class AgentParts:
             settings.master_wait_seconds,
         )
 
-    async def _ranges_changed(self) -> None:
+    async def _pod_cidrs_changed(self) -> None:
         """Fails the pods whose IP addresses are no longer valid after a change of the node's pod CIDRs."""
         await self.updates.fail_unroutable_pods()

@@ -80,9 +80,10 @@ class KvService:
             elif isinstance(each, Range) and each.revision > 0:
                 # The verb, resource and namespace of this read, as RBAC sees them.
                 attributes = right_to("get", each.key, each.range_end)
-                # This is 0 if the read is allowed, and else the revision that created the namespace.
-                if created := await first_readable_revision(self._store, attributes, each.revision):
-                    raise Compacted(created)
+                # This is a store revision, or 0 if the caller may make this read.
+                namespace_created_at = await first_readable_revision(self._store, attributes, each.revision)
+                if namespace_created_at:
+                    raise Compacted(namespace_created_at)
 
     @with_encoded_requests
     async def put(self, data: bytes) -> bytes:
@@ -94,7 +95,7 @@ class KvService:
             if await self._object_writes.needs_admission():
                 revision = await self._object_writes.put(put)
                 return self._headers.encoded(revision)
-            # A cluster-admin writes directly to the store, but Secrets are still encrypted.
+            # The caller is a cluster-admin, whose writes skip admission. Secrets are still encrypted.
             put = await self._object_writes.encrypt_put(put)
             request = pb.PutRequest.FromString(data)
             request.value = put.value
@@ -144,8 +145,8 @@ class KvService:
         # `txn_of` needs the compact revision to imitate etcd, where a read at revision -1 in a transaction
         # fails only after the first compaction. Until then, etcd's compact revision is -1 (NEVER_COMPACTED),
         # while the store's is 0.
-        compacted = self._store.machine.compact_revision or NEVER_COMPACTED
-        txn = txn_of(decode_request(pb.TxnRequest, data), compacted)
+        compact_revision = self._store.machine.compact_revision or NEVER_COMPACTED
+        txn = txn_of(decode_request(pb.TxnRequest, data), compact_revision)
         check_size(data)
         # A search in the encoded bytes cheaply rules out the transactions that touch no object.
         if OBJECT_PREFIX in data:

@@ -55,9 +55,9 @@ class Insight:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
     async def lead(self, leader: "InsightLeader", interval_seconds: float) -> None:
-        """Answers requests through `leader`, which also samples resource usage every `interval_seconds`.
+        """Answers requests on this master, and samples resource usage every `interval_seconds`.
 
-        It is cancelled when this master stops leading.
+        `leader` is the local object that does both. The call is cancelled when this master stops leading.
         """
         self._leader = leader
         try:
@@ -74,7 +74,7 @@ class Insight:
 
     async def _copy_history(self) -> None:
         newest_sample_seconds = self.history.series.newest
-        # Copy the last two sampling intervals (of STEP_SECONDS) again, because our copy may be incomplete.
+        # Request the last ten minutes (2 * STEP_SECONDS) again, because our copy of them may be incomplete.
         request = pb.CopyRequest(since=max(0, newest_sample_seconds - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
@@ -137,7 +137,6 @@ class Insight:
             await self._forward("AddMarks", request, context)
         else:
             for mark in request.marks:
-                # `marker` records marks in the history.
                 self._leader.marker.add(mark)
         return pb.AddMarksResponse()
 

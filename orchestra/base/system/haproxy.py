@@ -137,6 +137,7 @@ def _version_report(program: str) -> str:
 
 
 def _remedy(is_installed: bool) -> str:
+    """Returns advice for the user. `is_installed` means that an HAProxy was found, but is unusable."""
     # Only a host that `orchestra fleet` has set up has this link.
     if os.path.islink(f"{FLEET_FOLDER}/current"):
         return "run `orchestra fleet up` again, which brings one"

@@ -1,8 +1,8 @@
 """Hides the differences between Linux, macOS and Windows from the code that runs on a user's own computer.
 
 Orchestra's servers need Linux. The command line and the client run on all three systems, and use this module
-instead of testing the system themselves. Every command imports it, so it imports almost nothing, to keep the
-start fast.
+instead of checking `sys.platform` themselves. Every command imports it, so it imports almost nothing, to keep
+the start fast.
 """
 
 import errno
@@ -88,8 +88,8 @@ def sync_data(descriptor: int) -> None:
     if hasattr(os, "fdatasync"):
         os.fdatasync(descriptor)
         return
-    # The fsync of macOS leaves the data in the drive's cache. F_FULLFSYNC does not, but some file systems
-    # lack it.
+    # On macOS, fsync leaves the data in the drive's cache. F_FULLFSYNC flushes that cache too, but some file
+    # systems do not support it.
     fcntl = _fcntl()
     if hasattr(fcntl, "F_FULLFSYNC"):
         try:

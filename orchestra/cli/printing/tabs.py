@@ -13,7 +13,7 @@ def printable(text: str) -> str:
 
 
 def display_width(text: str) -> int:
-    """How many columns of a terminal the text takes."""
+    """Returns the text's width on a terminal, where an ASCII character has the width 1."""
     if text.isascii():
         return len(text)
     import unicodedata
@@ -31,8 +31,8 @@ def display_width(text: str) -> int:
 def align(text: str, *, padding: int = 2, width_min: int = 0, widths: list[int] | None = None) -> str:
     """Replaces tabs by spaces.
 
-    `widths` has a minimum width for each column, and is updated in place. To print a table in several parts,
-    pass the same list for each part.
+    `width_min` is a minimum width for all columns. `widths` has one for each column, and is updated in place.
+    To print a table in several parts, pass the same list for each part.
     """
     rows = [line.split("\t") for line in text.split("\n")]
     # The width of each cell. The last cell of a row is not padded.

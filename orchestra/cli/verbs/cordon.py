@@ -34,7 +34,7 @@ async def find_nodes(session: Session, verb: str) -> "FoundObjects[core.Node]":
 async def set_unschedulable(
     session: Session, changes: ChangePrinter, node: "core.Node", *, unschedulable: bool
 ) -> None:
-    """Sets or clears a node's `spec.unschedulable`, and prints the change."""
+    """Sets or clears a node's `spec.unschedulable`. `changes` prints the result, and knows --dry-run."""
     outcome = "cordoned" if unschedulable else "uncordoned"
     if node.spec.unschedulable == unschedulable:
         changes.report(node, f"already {outcome}")

@@ -13,8 +13,8 @@ is a PersistentVolumeClaim. The cache has these parts:
 - `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
 - `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
 - `uids` has each pod's uid by its key.
-- `previous_nodes` has the node on which a pod was reserved before its current attempt. An attempt that is
-  interrupted has already released that reservation, so the next attempt looks up the node here.
+- `previous_nodes` has the node on which a pod was reserved. Each attempt to place a pod first releases its
+  reservation. If the attempt is interrupted, the next one still finds that node here, and tries it first.
 - `assumed` has the pods whose binding is being written, or has not reached the informer yet.
 - `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
   evicts their victims, requests their volumes, or reports them as unschedulable.
@@ -74,9 +74,9 @@ if TYPE_CHECKING:
 BATCH = 256
 # A round ends once its decisions have taken this long, so that later decisions see the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
-# Choosing a node may first have to evaluate thousands of nodes, and caches the results. That work is counted
-# in units of about a microsecond. After this many units, the exception DecisionPaused interrupts the attempt,
-# so that other tasks can run. The pod is queued again, and its next attempt reuses the cached results.
+# Choosing a node may require evaluating thousands of nodes. That work is counted in units of about a
+# microsecond. After this many units, the exception DecisionPaused interrupts the attempt, so that other tasks
+# can run. The pod is queued again, and its next attempt reuses the results so far, which are cached.
 WORK_BUDGET_UNITS = 1500
 
 _Write = Callable[[], Coroutine[None, None, None]]
@@ -92,8 +92,8 @@ class _Attempt(NamedTuple):
     # The node on which the pod is now reserved, or None.
     node: str | None
     # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
-    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` has,
-    # for each node disk that is too full for those volumes, the number of bytes that they would need there.
+    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` has an
+    # item for each node disk that is too full for those volumes, with the space that they would need there.
     needs: VolumeNeeds
     # The victims that have to leave `node` first, or None.
     preemption: Preemption | None
@@ -323,7 +323,7 @@ class Scheduler:
         uid = self._cache.uids[key]
         node, needs, preemption, rejected_shape = self._place(key, uid, pod)
         # When room appears for a group of unschedulable pods, only its first pod is retried. If this was such
-        # a pod and the group still fits, the group's next pod is retried now.
+        # a pod and there is room for one more, the group's next pod is retried now.
         if (next_key := cache.unschedulable.attempt_finished(key)) is not None:
             self._queue.retry(next_key)
         if rejected_shape is None:
@@ -337,16 +337,17 @@ class Scheduler:
             writes.append(partial(self._binder.bind, pod, node))
             return True
         # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
-        # A "watched" pod is retried when `cache.unschedulable` finds that it fits. That check does not cover
-        # volumes, NetworkPolicies or preemption. So a pod that depends on those is not watched, and the queue
-        # retries it after every change that might help.
-        is_watched = (
+        # `cache.retry_after_changes` retries a pod once it fits a node. But its check does not cover volumes,
+        # NetworkPolicies or preemption. A pod that depends on those is instead retried by
+        # `queue.retry_unschedulable`, after every change that might help.
+        is_retried_by_cache = (
             rejected_shape is not None
             and not rejected_shape.volume_nodes
             and not rejected_shape.policy
             and not self._preemptor.may_preempt(pod)
         )
-        self._queue.failed(key, self._clock.monotonic_ns(), unschedulable=True, is_watched=is_watched)
+        now_ns = self._clock.monotonic_ns()
+        self._queue.failed(key, now_ns, unschedulable=True, caller_retries=is_retried_by_cache)
         if uid in cache.preparing:
             return True
         cache.preparing.add(uid)
@@ -382,8 +383,8 @@ class Scheduler:
         if not needs.obstacle:
             constrained = shape
             if needs.nodes or policy:
-                # Restrict the pod to the nodes that its volumes allow and, if a NetworkPolicy selects it, to
-                # those that can enforce NetworkPolicies.
+                # `needs.nodes` has the sets of nodes to which the pod's volumes restrict it. If a
+                # NetworkPolicy selects the pod, it is also restricted to nodes that can enforce policies.
                 constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
             # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
             # `needs.selected_node` is that node according to the selected-node annotation of the claims.

@@ -40,7 +40,9 @@ def bearer_challenge(headers: Iterable[str]) -> dict[str, str] | None:
 
 
 def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> list[TokenRequest]:
-    """Returns the requests to try in turn: a GET as Docker sends it, and a POST of OAuth 2.
+    """Returns the requests to try in turn: a GET as Docker sends it and, with credentials, an OAuth 2 POST.
+
+    `scope` is the access to ask for, such as "repository:library/nginx:pull".
 
     Raises: ValueError if the challenge's realm is no URL.
     """
@@ -67,8 +69,11 @@ def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> li
 
 
 def token_in(data: bytes) -> str:
-    """Returns the token in a token server's response body. Raises: FormatError."""
-    answer = load_object(data, what="its answer", bytes_max=ANSWER_BYTES_MAX)  # `what` is for error messages.
+    """Returns the token in a token server's response body.
+
+    Raises: FormatError. The caller adds the server's name, to which "its" in the message refers.
+    """
+    answer = load_object(data, what="its answer", bytes_max=ANSWER_BYTES_MAX)
     # `member` returns "" for a missing key, and raises FormatError for a value of another type.
     if not (token := member(answer, "access_token", str) or member(answer, "token", str)):
         raise FormatError("its answer has no token")

@@ -50,7 +50,7 @@ def excerpter(message_type: Any, paths: frozenset[Path]) -> Callable[[bytes], by
     def cut(encoded: bytes) -> bytes:
         excerpt = read(encoded)
         excerpt.DiscardUnknownFields()
-        rest: bytes = excerpt.SerializeToString()
-        return rest
+        encoded_excerpt: bytes = excerpt.SerializeToString()
+        return encoded_excerpt
 
     return cut

@@ -1,7 +1,7 @@
 """Converts between stored objects and the JSON documents that admission webhooks and CEL expressions see.
 
 A `form` is a built-in or custom kind in one API version, such as HorizontalPodAutoscaler in autoscaling/v1.
-Here it is the version that the webhook or admission policy asks for. `form.message` is its protobuf class.
+Callers pass the form that the webhook or admission policy asks for. `form.message` is its protobuf class.
 `form.stored` is the same kind in the version in which it is stored, which may be another one.
 `form.from_stored` and `form.to_stored` convert an object between the two versions.
 """
@@ -36,10 +36,10 @@ def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
 
 
 def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False) -> Decoded[Any]:
-    """Decodes a document in `form`. Returns the object in its stored version, and the fields' errors.
+    """Decodes a document in `form`. Returns the object in its stored version, and the errors in its fields.
 
     It does not check apiVersion and kind. Of a custom object it checks only the metadata: the rest is pruned
-    and validated when the object is written. With `strict`, unknown fields are problems too.
+    and validated when the object is written. With `strict`, an unknown field is an error too.
 
     Raises: BadRequest.
     """

@@ -41,7 +41,7 @@ _STORAGE_CLASS_INFIX: Final = ".storageclass.storage.k8s.io/"
 _DEVICE_CLASS_SUFFIX: Final = ".deviceclass.resource.k8s.io/devices"
 # A request with allocationMode All counts as 32 devices, Kubernetes' maximum for one ResourceClaim.
 _ALL_DEVICES: Final = 32
-# A time before the end of any grace period, at which even a deleted pod has its full usage.
+# A time before the end of any grace period, at which even a terminating pod has its full usage.
 _FULL_USAGE_TIME_NS: Final = 0
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
 # A quota may count these kinds under their plain plural too, without `count/`.
@@ -87,9 +87,9 @@ def _count_resource_name(kind: Kind) -> str:
 
 
 def counts_until_ns(pod: core.Pod) -> int | None:
-    """Returns when a deleted pod stops counting against quotas, or None if it is not deleted.
+    """Returns when a terminating pod stops counting against quotas, or None if it is not terminating.
 
-    That is the end of its grace period, so that a pod on a lost node does not block its replacement.
+    That is the end of its grace period, so that a pod on an unreachable node does not block its replacement.
     """
     return ns_of(pod.metadata.deletionTimestamp) or None
 
@@ -217,8 +217,8 @@ class UsageTally:
             was_terminating = self._terminating.pop(old.metadata.name, None) is not None
             until_ns = self._until_ns(old)
             if until_ns and not was_terminating:
-                # The pod's grace period is over, and `used_at` has already subtracted most of its usage.
-                # Subtract only the rest.
+                # The pod's grace period is over, and `used_at` has already subtracted all of its usage except
+                # `count/pods`. Subtract only that.
                 self._add(old, until_ns, sign=-1)
             else:
                 self._add(old, _FULL_USAGE_TIME_NS, sign=-1)
@@ -260,14 +260,14 @@ def usage_increase(quota: core.ResourceQuota, new: ApiObject, old: ApiObject | N
     return {name: amount for name, amount in changes.items() if amount > ZERO}
 
 
-def why_exceeded(quota: core.ResourceQuota, used: Amounts, more: Amounts) -> str:
-    """Returns why `more` does not fit into the quota on top of `used`, or "" if it fits."""
+def why_exceeded(quota: core.ResourceQuota, used: Amounts, increase: Amounts) -> str:
+    """Returns why `increase` does not fit into the quota on top of `used`, or "" if it fits."""
     hard = parse_amounts(quota.spec.hard)
-    over = sorted(name for name, amount in more.items() if used[name] + amount > hard[name])
+    over = sorted(name for name, amount in increase.items() if used[name] + amount > hard[name])
     if not over:
         return ""
     requested, in_use, limits = (
-        ",".join(f"{name}={each[name]}" for name in over) for each in (more, used, hard)
+        ",".join(f"{name}={each[name]}" for name in over) for each in (increase, used, hard)
     )
     return f"exceeded quota: {quota.metadata.name}, requested: {requested}, used: {in_use}, limited: {limits}"
 

@@ -1,7 +1,7 @@
 """Manages the node's TLS client certificate, and opens the agent's connections to the masters with it.
 
 The agent is the node's daemon, like the kubelet, and the masters are the control plane servers. The
-"authorities" are the cluster's CA certificates.
+"authorities" are the cluster's CA certificates. A `version` is a string that identifies one set of them.
 
 `daemon/parts.py` creates one `NodeIdentity`, and the agent's session (its stream to the leading master)
 connects through `dial`. A node without a certificate first joins the cluster, in the subprocess `join.py`.
@@ -45,8 +45,8 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.identity")
 
-# The shortest and the longest back-off after a failure. Joining starts higher, because each attempt starts a
-# process.
+# The shortest and the longest back-off after a failure. The shortest is longer for joining, because each
+# attempt starts a process.
 _JOIN_BACKOFF_MS: Final = (200, 10_000)
 _RENEW_BACKOFF_MS: Final = (100, 30_000)
 
@@ -260,7 +260,7 @@ class NodeIdentity:
             await registration.wait_for_change(seen)
 
     async def run(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
-        """Keeps the certificate and the authorities current, using each session's connection. Never returns.
+        """Keeps the certificate and the authorities current, over the session's connection. Never returns.
 
         `renew_tokens` replaces the pods' ServiceAccount tokens after the authorities have changed.
         """
@@ -305,7 +305,7 @@ class NodeIdentity:
             await renew_tokens()
             async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
                 if not issued.certificate:
-                    # The master does not know the caller as a node, so there is nothing to renew.
+                    # The master has not authenticated this agent as a node, so there is nothing to renew.
                     return
                 async with self._saving:
                     await in_thread(self.files.save, self.state, issued)

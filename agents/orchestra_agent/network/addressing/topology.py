@@ -16,13 +16,13 @@ class Topology:
     """The address ranges of the cluster and of its nodes, kept up to date from a master's updates."""
 
     def __init__(self) -> None:
-        # The cluster's CIDRs and DNS domain. Empty until a master has sent them. A master that runs Orchestra
-        # 0.3.0 never sends them.
+        # The cluster's CIDRs and DNS domain. Empty until a master has sent them. A master that still runs the
+        # old release 0.3.0 never sends them.
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
-        # The nodes that are Ready and should answer this node's network probes. The protocol calls that
-        # `is_awake`. `dump` leaves this set out, because it would soon be out of date.
+        # The nodes that are Ready, and so are expected to answer when this node tests whether it can reach
+        # them. The protocol calls that `is_awake`. `dump` omits this set, which would soon be out of date.
         self.ready_nodes: set[str] = set()
         # The updates of a snapshot that is not complete yet; None outside of a snapshot.
         self._snapshot: list[wire.Order] | None = None

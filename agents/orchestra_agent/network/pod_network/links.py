@@ -73,8 +73,8 @@ class PodLinks:
         # Exempts from hostPort forwarding the loopback addresses on which the machine's own programs listen.
         # For example, a pod with the hostPort 53 must not get the queries for a resolver on 127.0.0.1:53.
         self.loopback = LoopbackExemptions(self.rules)
-        # The node's address ranges and device names. None while it has no pod network, so that new pods share
-        # the node's network.
+        # The node's address ranges and device names. None while the node has no pod network. New pods then
+        # get no IP addresses of their own, and run in the node's network namespace.
         self.layout: NetworkLayout | None = None
         # The MTU for new pods.
         self.mtu = 1500
@@ -165,8 +165,8 @@ class PodLinks:
     ) -> None:
         """Forwards hostPorts to a pod. The rules take effect at the next call of `self.rules.sync`.
 
-        The caller must put the actual listening port into each `containerPort`. Unlike Kubernetes, Orchestra
-        tells a container to use another port if two containers of a pod declare the same one.
+        Each `containerPort` must be the port on which the container really listens. That can differ from the
+        manifest: if two containers of a pod declare the same port, Orchestra assigns another to one of them.
         """
         # "Extra" frontends are those that do not come from a Service.
         self.rules.set_extra_frontends(uid, lambda layout: host_port_frontends(layout, addresses, ports))
@@ -228,6 +228,7 @@ def host_port_frontends(
             # The address 0 of either family is its wildcard address.
             default_ip = layout.address if layout.address.is_loopback else type(pod_ip)(0)
             host_ip = parse_ip(port.hostIP) if port.hostIP else default_ip
+            # `layout.family` returns None if this node's pods get no addresses of that IP version.
             if host_ip is None or host_ip.version != pod_ip.version or not layout.family(host_ip.version):
                 continue
             # The address must belong to this machine, so that a pod cannot take over another machine's

@@ -90,13 +90,13 @@ def security_of(
             )
         raise SecurityFailure(f"container's runAsUser breaks non-root policy {where}")
     if agent_user and user == agent_user:
-        # runAsUser names the rootless agent's own uid on the machine. The agent's user namespace maps that
-        # uid to another number, so pass None, with which the container inherits the agent's uid and gid.
+        # runAsUser is the uid that the rootless agent has on the machine. Inside the agent's user namespace
+        # that user has another uid, so pass None, with which the container inherits the agent's uid and gid.
         user = group = None
     groups = [*pod_context.supplementalGroups]
     if pod_context.HasField("fsGroup"):
         groups.append(pod_context.fsGroup)
-    escalates = (
+    allows_privilege_escalation = (
         container_context.allowPrivilegeEscalation
         if container_context.HasField("allowPrivilegeEscalation")
         else of_image
@@ -113,14 +113,14 @@ def security_of(
         if privileged
         else _capabilities(container_context.capabilities, of_image),
         privileged=privileged,
-        new_privileges=privileged or escalates,
+        new_privileges=privileged or allows_privilege_escalation,
         read_only=container_context.readOnlyRootFilesystem,
         unmasked=privileged or container_context.procMount == "Unmasked",
         seccomp=UNCONFINED if privileged else _seccomp(container_context, pod_context, default_seccomp),
         devices=_devices(pod, container),
         image_user=image_user,
-        # True if the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. The
-        # runtime then hides the node's files from it, except for programs and libraries.
+        # True if the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. A
+        # container without an image then sees only the node's programs and libraries, not its other files.
         confined=is_confined(pod),
         of_image=of_image,
         # If a volume covers /etc/passwd or /etc/group, this tells the runtime to look up the user and the

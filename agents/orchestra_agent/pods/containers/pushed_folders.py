@@ -45,8 +45,8 @@ async def adapt_to_node(
 
     Raises: EnvironmentFailure if the version does not fit, VolumeFailure, OSError.
     """
-    # A label of the container's image names the Python version for which its packages were installed.
     image = context.images.image
+    # A label of the container's image names the Python version for which its packages were installed.
     needed = image.config.labels.get(labels.PYTHON) if image else None
     if needed:
         installed = await in_thread(python_version)
@@ -70,7 +70,7 @@ def with_own_copy(
 
     A volume with a mountPath below /app becomes a symbolic link in the copy. Raises: OSError.
     """
-    # The runtime's name of a container is POD/CONTAINER/RUN, where the runs are numbered.
+    # The runtime identifies a container as POD/CONTAINER/RUN, where RUN is the number of the run.
     _, container, run = spec.container.split("/")
     # The copy goes into the directory that would otherwise hold this run's writable overlayfs layer.
     layer = directory.layer(container, int(run))
@@ -84,6 +84,7 @@ def with_own_copy(
     _copy_tree(unpacked_image + _APP, app_copy)
     for volume in sorted(volumes, key=lambda each: each.target):
         link = Path(_path_in_copy(os.path.normpath(volume.target), app_copy))
+        # Skip a mountPath outside /app, and one whose parent is a symbolic link that leads out of the copy.
         if link.parent.resolve().is_relative_to(app_copy):
             link.parent.mkdir(parents=True, exist_ok=True)
             remove_tree(link)

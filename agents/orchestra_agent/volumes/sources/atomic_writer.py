@@ -37,9 +37,9 @@ _GROUP_DIRECTORY_BITS = 0o2550
 def write_files(root: Path, files: Mapping[str, VolumeFile], group: int = -1) -> bool:
     """Replaces the files of the volume at `root`. Returns whether anything changed.
 
-    The old files stay until `remove_replaced`, since a program may be in the middle of opening one. `group`
-    is the pod's fsGroup, or -1 if it has none. A file's `user` is the uid of its owner, or -1 for the user
-    that this process runs as. Raises: OSError.
+    The old files stay until `remove_replaced` or the next change, since a program may be in the middle of
+    opening one. `group` is the pod's fsGroup, or -1 if it has none. A file's `user` is the uid of its owner,
+    or -1 for the user that this process runs as. Raises: OSError.
     """
     wanted = {os.path.normpath(path): _with_group_read(file, group) for path, file in files.items()}
     for path in wanted:

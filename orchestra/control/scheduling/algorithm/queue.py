@@ -54,7 +54,7 @@ class SchedulingQueue:
         self._active: list[tuple[int, int, str, int]] = []
         # A heap of (due_ns, key, stamp), for the pods that are in back-off or unschedulable.
         self._timed: list[tuple[int, str, int]] = []
-        # The keys of the unschedulable pods that `retry_unschedulable` retries.
+        # The keys of the unschedulable pods that `retry_unschedulable` retries, as an ordered set.
         self._unschedulable: dict[str, None] = {}
         # A heap of (-priority, sequence number, entry), for the pods whose retry waits for the rate limit.
         self._retry_requests: list[tuple[int, int, _Entry]] = []
@@ -116,12 +116,12 @@ class SchedulingQueue:
                 return key
         return None
 
-    def failed(self, key: str, now_ns: int, *, unschedulable: bool, is_watched: bool = False) -> None:
+    def failed(self, key: str, now_ns: int, *, unschedulable: bool, caller_retries: bool = False) -> None:
         """Records a failed attempt, and doubles the pod's back-off.
 
         unschedulable: the pod has to wait for a change in the cluster, such as a new node. Otherwise it is
             retried when its back-off ends.
-        is_watched: the caller itself checks when the pod fits a node, and retries it then. So
+        caller_retries: the caller itself checks when the pod fits a node, and retries it then. So
             `retry_unschedulable` skips the pod.
         """
         entry = self._entries.get(key)
@@ -133,14 +133,14 @@ class SchedulingQueue:
         entry.backoff_end_ns = now_ns + backoff_ms * NS_PER_MS
         entry.is_unschedulable = unschedulable
         if unschedulable:
-            if not is_watched:
+            if not caller_retries:
                 self._unschedulable[key] = None
             self._activate_at(entry, now_ns + UNSCHEDULABLE_LIMIT_MS * NS_PER_MS)
         else:
             self._activate_at(entry, entry.backoff_end_ns)
 
     def retry_unschedulable(self, now_ns: int) -> None:
-        """Calls `retry_soon` for each unschedulable pod, unless `failed` got `is_watched=True` for it."""
+        """Calls `retry_soon` for each unschedulable pod, except those that failed with `caller_retries`."""
         unschedulable, self._unschedulable = self._unschedulable, {}
         for key in unschedulable:
             self.retry_soon(key, now_ns)

@@ -2,9 +2,9 @@
 
 With `spec.managedBy`, the writer may be an external controller.
 
-`errors.lenient` collects the errors of checks that Orchestra 0.4.0 did not make. They reject a write through
-the Kubernetes REST API. For compatibility, they are only warnings if the write comes from a built-in
-controller or through Orchestra's own gRPC API.
+`errors.lenient` collects the errors of checks that were added after Orchestra's release 0.4.0. They reject a
+write through the Kubernetes REST API. For compatibility, they are only warnings if the write comes from a
+built-in controller or through Orchestra's own gRPC API.
 
 Source: Kubernetes' ValidateJobStatusUpdate.
 """

@@ -1,8 +1,8 @@
 """Encodes and decodes the continue tokens of paginated lists, for `lister.py`.
 
 A token is base64-encoded JSON with the key and the store's revision (the list's resourceVersion) at which the
-next page begins. A token expires when that revision is compacted. A token from Kubernetes' REST API also
-expires after TOKEN_SECONDS, whereas one from Orchestra's own gRPC API has no age limit.
+next page begins. A token expires when that revision is compacted. A token that Orchestra issues through the
+Kubernetes REST API also expires after TOKEN_SECONDS. One issued through its own gRPC API has no age limit.
 """
 
 import base64
@@ -77,7 +77,7 @@ def revision_in(token: str) -> int:
 
 
 def _fields(token: str) -> tuple[object, bytes, int, int]:
-    """Returns a token's list prefix, relative start key, revision and start time. Raises: BadRequest."""
+    """Returns a token's `prefix`, its `start` without that, `revision` and `began`. Raises: BadRequest."""
     try:
         fields = json.loads(base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True))
         version = fields["v"]

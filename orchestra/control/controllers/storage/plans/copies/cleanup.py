@@ -17,9 +17,9 @@ On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replic
 deletion of a copy is planned here.
 
 The input is a `VolumeObserved`, which has the volume's current node, its pods, and its record (`copies()`).
-The output is a step for the volume controller. For a `RunJob`, the controller deletes the step's `pods`, has
-the node agents run its `commands`, and passes the last result to `_record_done`. That returns a `Write`, a
-step that stores a new record and emits Events.
+The output is a step for the volume controller. For a `RunJob` (unrelated to Kubernetes Jobs), the controller
+deletes the step's `pods`, has the node agents run its `commands`, and passes the last result to
+`_finish_chore`. That returns a `Write`, a step that stores a new record and emits Events.
 """
 
 from functools import partial
@@ -39,7 +39,7 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
 def job_of(node: str) -> str:
-    """Returns the job name under which the failures of a node's chores are counted."""
+    """Returns the `RunJob.job` for a node's chores: the key under which their failures are counted."""
     return f"chore/{node}"
 
 
@@ -47,7 +47,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the step for the first chore that can be done now, or how long to wait."""
     wake_times_ns = []
     for chore in observed.copies().chores:
-        # This is a Wait if a node of the job is not connected, or if the job is backing off after a failure.
+        # This is a Wait if one of the `required_nodes` is not connected, or during a back-off after failures.
         step = observed.run_or_wait(_job_for(observed, chore))
         if not isinstance(step, Wait):
             return step
@@ -81,12 +81,12 @@ def _job_for(observed: VolumeObserved, chore: Cleanup) -> RunJob:
     return RunJob(
         job=job_of(chore.node),
         commands=commands,
-        on_success=partial(_record_done, observed, chore),
+        on_success=partial(_finish_chore, observed, chore),
         pods=stranded if is_elsewhere else (),
     )
 
 
-def _record_done(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -> Write:
+def _finish_chore(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -> Write:
     """Removes a finished chore from the record. `result.kept` is whether `chore.keep` exists."""
     copies = observed.copies()
     copies.chores.remove(chore)
@@ -100,9 +100,9 @@ def _record_done(observed: VolumeObserved, chore: Cleanup, result: CopyResult) -
         is_routine = chore.node == observed.node and chore.remove == [COPY_FOLDER]
         return Write(copies, [] if is_routine and not result.removed else [deleted])
     if not result.kept and chore.keep.name.startswith(SET_ASIDE):
-        # SET_ASIDE is a prefix of snapshot names. A cluster backup may place a volume on another node than
-        # the one that has its data now. So after the cluster is restored, chores save the data on such nodes
-        # as snapshots with this prefix. That is only a precaution, so finding no data needs no warning.
+        # After the cluster is restored from a backup, nodes may disagree about which of them has a volume.
+        # One is chosen, and chores save the others' data as snapshots whose names begin with SET_ASIDE. That
+        # is only a precaution, so finding no data needs no warning.
         return Write(copies)
     if not result.kept:
         return Write(
