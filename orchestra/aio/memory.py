@@ -20,7 +20,7 @@ _SMALL_HEAP_BLOCKS: Final = 1_200_000
 _loops_with_pending_release: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 
 
-def share_one_heap() -> None:
+def use_one_malloc_arena() -> None:
     """Makes threads that start later allocate from glibc's main arena.
 
     glibc permanently keeps up to 64 MB of free memory in each other arena.

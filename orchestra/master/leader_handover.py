@@ -17,7 +17,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.contract import StoreUnavailable
 
 CHECK_SECONDS: Final = 5.0
-# The problem must be seen in this many consecutive checks, so that a short outage changes nothing.
+# All sessions must be relayed in this many consecutive checks, so that a short outage changes nothing.
 _CHECKS_REQUIRED: Final = 2
 
 log = get_logger("master")

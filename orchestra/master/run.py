@@ -21,7 +21,7 @@ from functools import partial
 from orchestra.aio import notify
 from orchestra.aio.collector import CycleCollector
 from orchestra.aio.loop_monitor import LoopMonitor
-from orchestra.aio.memory import share_one_heap
+from orchestra.aio.memory import use_one_malloc_arena
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
@@ -100,7 +100,7 @@ def tune_process() -> None:
     """Configures the file limit, the allocator and the interpreter, for any process of a master."""
     raise_open_files_limit()
     # Threads allocate from glibc's main arena, because every other arena retains free memory.
-    share_one_heap()
+    use_one_malloc_arena()
     # Make long-running loops yield to the event loop after a time, instead of after a number of steps.
     use_timed_budgets()
     # While a thread computes, the event loop waits this long for the GIL after each system call.

@@ -1,4 +1,4 @@
-"""Assembles a master's access control, in two steps.
+"""Assembles the access control of a master (a control plane server), in two steps.
 
 1. A store backend (the embedded Raft store, or etcd) calls `open_gate` while it opens, because the
    connections between masters already need TLS. `open_gate` loads the master's key file, and creates the
@@ -6,8 +6,8 @@
 2. `assemble` in `run.py` calls `start_access` once the store is open. It connects the gate to the credentials
    and roles in the store, and creates the object store with admission and encryption at rest.
 
-The keyring holds the cluster's secret keys. The Trust record holds the public side, such as the certificate
-authorities. An open cluster is one without TLS and authentication (`--insecure`).
+The keyring holds the cluster's secret keys. Public data such as the CA certificates is in the Trust record, a
+protobuf message in the store. An open cluster is one without TLS and authentication (`--insecure`).
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.audit import AuditLog
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.access.keyring import trust as trusts
+from orchestra.security.access.keyring import trust as trust_record
 from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.keys import derived_key, key_id
@@ -47,7 +47,7 @@ log = get_logger("master")
 
 
 async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
-    """Loads or creates this master's keys, and returns the Gate that admits its calls.
+    """Loads or creates this master's keys, and returns its Gate.
 
     `is_new` says that the store has no data yet: no master has run on this data directory, or the external
     etcd has no cluster. If the store has data and there is no key file, no keys are created.
@@ -63,14 +63,14 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
         raise OrchestraError(
             f"{path}: has the keys of an earlier cluster: move it away, or restore that cluster's data"
         )
+    # Collect the hosts for the serving certificate.
     # `etcd_listen` is the address at which the embedded store serves etcd's API, if it does.
     addresses = [each for each in (settings.advertise, settings.listen, settings.etcd_listen) if each]
     hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
-    # Collect the hosts for the serving certificate. Pods connect to a master by IP address. If the settings
-    # have a host name or a wildcard such as 0.0.0.0 instead, the certificate gets all of the machine's IPs.
-    # `ip_problem` returns an error message for a text that is not an IP address.
+    # Pods connect to a master by IP address. If the settings have a host name or a wildcard such as 0.0.0.0
+    # instead, the certificate gets all of the machine's IPs. `ip_problem` is truthy for a host name.
     has_unknown_ip = any(map(is_wildcard, addresses)) or any(ip_problem(host.strip("[]")) for host in hosts)
-    # Pods cannot reach a master at 127.0.0.1, so such a master also listens on the address LOCAL_API_HOST.
+    # LOCAL_API_HOST is a second loopback address, at which pods reach a master that listens on 127.0.0.1.
     hosts += ("localhost", "127.0.0.1", "::1", LOCAL_API_HOST, os.uname().nodename, *settings.tls_names)
     if has_unknown_ip:
         hosts += machine_addresses()
@@ -95,7 +95,7 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     """Returns the initial keys of a new master in a secure cluster. Raises: UsageError.
 
     The cluster's certificate authority is created once the store works. Until then, masters that start a new
-    cluster together trust a temporary authority, which each derives from their shared token.
+    cluster together trust a temporary authority, which each derives from the same --token (`founding_token`).
     """
     # `initial_cluster` maps the names of the masters that start the cluster together to their addresses.
     # `awaited` lists those that do not have the keyring yet, which at first is all of them.
@@ -103,7 +103,7 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     peers = settings.initial_cluster.values()
     if len(peers) > 1 and settings.founding_token:
         key = derived_key(settings.founding_token, ",".join(keys.trust.awaited))
-        trusts.add_authority(keys.trust, keys.keyring, now_seconds=int(time.time()), founding_key=key)
+        trust_record.add_authority(keys.trust, keys.keyring, now_seconds=int(time.time()), founding_key=key)
     # With `trusts_local`, programs of root and of the master's user on this machine need no credentials.
     elif len(peers) > 1 and not (settings.trusts_local and all(map(is_loopback, peers))):
         raise UsageError(

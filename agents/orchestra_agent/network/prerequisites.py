@@ -3,7 +3,7 @@
 The node agent runs these checks when it sets up the node's network. If one of them fails, pods use the
 machine's own network instead. Each check returns a message for users about the obstacle, or "" if there is
 none. A rootless agent runs as an ordinary user. It creates a user namespace, and within that a network
-namespace for its pod network. `in_pod_network` runs a function in the namespace that has the pod network.
+namespace for its pod network. `in_pod_network` runs a function in that namespace, if the agent has one.
 
 A `NetworkLayout` has the node's InternalIP (`address`), the names of its network devices (`names`), and the
 cluster's address ranges in each IP family.
@@ -23,7 +23,7 @@ from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 # A route with a shorter prefix counts as a default route, which VPNs often split into two /1 routes.
 _PREFIX_LENGTH_MIN: Final = 8
-# The names of the devices of all agents begin with this.
+# Several agents can run on one machine. The names of their pod networks' devices begin with this.
 _AGENT_DEVICE_PREFIX: Final = "orch"
 
 
@@ -31,7 +31,7 @@ def check_agent(network_flag: str, isolation: str) -> str:
     """Checks that the agent's flags, privileges and tools allow a pod network.
 
     `network_flag` is the value of --network, and `isolation` is how the container runtime isolates pods.
-    `netns.pod_network` describes the network namespace that holds the pod network.
+    `netns.pod_network` describes a rootless agent's network namespace.
     """
     if network_flag == HOST:
         return "the agent runs with --network=host"
@@ -92,8 +92,8 @@ def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[
             ("--pod-cidr", family.cluster_cidr),
             *(("--service-cidr", each) for each in family.service_cidrs),
         ):
-            # A wider route conflicts only if it is directly on a link. One through a router, such as a VPN's
-            # 10.0.0.0/8, does not mean that the cluster's addresses are in use there.
+            # A wider route conflicts only if it has no next hop (`via`). One through a router, such as a
+            # VPN's 10.0.0.0/8, does not mean that the cluster's addresses are in use there.
             if route.to[0] in cidr or (cidr[0] in route.to and route.via is None):
                 return (
                     f"the cluster's {flag} {cidr} overlaps this machine's network {route.to} on {device}: "

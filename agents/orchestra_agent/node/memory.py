@@ -9,15 +9,15 @@ import contextlib
 import ctypes
 import gc
 
-from orchestra.aio.memory import collect_all, release_memory, share_one_heap
+from orchestra.aio.memory import collect_all, release_memory, use_one_malloc_arena
 from orchestra_agent.runtime.spawner.linux.code_pages import release_code_pages
 
 _OOM_SCORE = "-999"
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
-# Their values. They exceed the size of the agent's I/O buffers, so malloc keeps a freed buffer for reuse
-# instead of returning it to the kernel.
+# The values for M_MMAP_THRESHOLD and M_TRIM_THRESHOLD. They exceed the size of the agent's I/O buffers, so
+# malloc keeps a freed buffer for reuse instead of returning it to the kernel.
 _MMAP_BYTES = 1 << 20
 _TRIM_BYTES = 4 << 20
 # The delay between activity and the release of memory. It doubles after each release, because a release costs
@@ -28,8 +28,7 @@ _WAIT_MAX_S = 600.0
 
 def limit_arenas() -> None:
     """Makes glibc use one malloc arena for all threads, and reuse large buffers."""
-    # This sets the number of arenas.
-    share_one_heap()
+    use_one_malloc_arena()
     libc = ctypes.CDLL(None)
     if hasattr(libc, "mallopt"):
         libc.mallopt(_M_TRIM_THRESHOLD, _TRIM_BYTES)
@@ -47,7 +46,7 @@ class MemoryTrimmer:
 
     def __init__(self) -> None:
         self._timer: asyncio.TimerHandle | None = None
-        self._frozen = False
+        self._has_trimmed_before = False
         self._wait_s = _WAIT_S
 
     def schedule(self) -> None:
@@ -64,7 +63,7 @@ class MemoryTrimmer:
     def _trim(self) -> None:
         self._timer = None
         self._wait_s = min(self._wait_s * 2, _WAIT_MAX_S)
-        if self._frozen:
+        if self._has_trimmed_before:
             gc.collect()
         else:
             # The start-up code has called `gc.freeze()` after the imports, which hides their garbage from
@@ -73,7 +72,7 @@ class MemoryTrimmer:
             # The objects that remain from start-up live as long as the process, so later collections skip
             # them.
             gc.freeze()
-            self._frozen = True
+            self._has_trimmed_before = True
         # Calls glibc's malloc_trim, which returns the allocator's free pages to the system.
         release_memory()
         # Unmaps the unmodified pages of mapped files, such as program code, until they are used again.

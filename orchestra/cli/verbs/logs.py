@@ -77,21 +77,21 @@ def _line_range(session: Session) -> _LineRange:
 async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     """Returns the pods that the arguments or --selector name, and any second argument (a container)."""
     options = session.options
-    words = session.arguments
+    arguments = session.arguments
     if options.selector:
-        if words:
+        if arguments:
             raise UsageError("only a selector (-l) or a POD name is allowed")
         answer = await session.client.list(POD, session.namespace, labels=options.selector)
         if not answer.items:
-            # `settings` has the namespace from -n or from the kubeconfig.
+            # `session.settings.namespace` comes from -n or from the kubeconfig.
             session.warn(f"No resources found in {session.settings.namespace} namespace.")
         return list(answer.items), []
-    if not words or len(words) > 2:
+    if not arguments or len(arguments) > 2:
         raise UsageError("expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'")
     # This fetches the object from the API. A name without a type is a pod's.
-    kind, obj = await object_named(session, words[0])
+    kind, obj = await object_named(session, arguments[0])
     if kind is POD:
-        return [cast("core.Pod", obj)], words[1:]
+        return [cast("core.Pod", obj)], arguments[1:]
     if kind in (JOB, CRON_JOB):
         from orchestra.client.waiting.jobs import newest_job, pods_with_logs
 
@@ -114,11 +114,11 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
         # These are the pods that a workload or a Service selects, the ready ones first.
         pods = await selected_pods(session.client, obj)
     if not pods:
-        raise await no_pods_error(session.client, obj, words[0])
+        raise await no_pods_error(session.client, obj, arguments[0])
     if len(pods) > 1 and not options.all_pods:
         session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")
         pods = pods[:1]
-    return pods, words[1:]
+    return pods, arguments[1:]
 
 
 def _choose_containers(session: Session, pod: core.Pod, container_name: str) -> list[str]:
@@ -174,12 +174,12 @@ async def _print_log(
 async def _logs(session: Session) -> int:
     options = session.options
     line_range = _line_range(session)
-    pods, extra_words = await _find_pods(session)
-    if extra_words and options.container:
+    pods, container_arguments = await _find_pods(session)
+    if container_arguments and options.container:
         raise UsageError("only one of -c or an inline [CONTAINER] arg is allowed")
     if options.container and options.all_containers:
         raise UsageError("--all-containers=true should not be specified with container name")
-    container_name = options.container or next(iter(extra_words), "")
+    container_name = options.container or next(iter(container_arguments), "")
     sources = [
         _LogSource(pod, name) for pod in pods for name in _choose_containers(session, pod, container_name)
     ]

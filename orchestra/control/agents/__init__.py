@@ -17,5 +17,5 @@ everything else in this package. Start reading there. From the top layer down:
     delivery/             queues, merges and encodes updates
     reports/              writes what agents report to the API
     nodes/                registers nodes, and allocates their pod CIDRs
-    heartbeat_intervals   how often agents and masters ping each other
+    heartbeat_intervals   the intervals of a session's heartbeats and HTTP/2 pings, by cluster size
 """

@@ -2,8 +2,8 @@
 
 `orchestra service install ROLE` writes one of them, where the role is "master" (the control plane server) or
 "agent" (the node daemon, like the kubelet). Without systemd, `orchestra service supervise` runs the role's
-process as its child, and restarts it when it exits or hangs. The OpenRC script runs that supervisor. The cron
-file runs `orchestra service start` at boot, which starts the supervisor.
+process as its child, and restarts it when it exits or hangs. The OpenRC script runs that command directly.
+The cron file runs `orchestra service start` at boot, which in turn starts `orchestra service supervise`.
 
 In this module, `program` is the absolute path of the `orchestra` executable that the service runs. A `layout`
 has the service's `role`, its `name` (such as orchestra-agent), and the path of the YAML file with its flags
@@ -99,7 +99,7 @@ def openrc_script(layout: ServiceLayout, program: str) -> str:
     """Returns the text of a role's OpenRC init script. Source: openrc-run(8), supervise-daemon(8)."""
     # An agent starts after the master of the same machine, and so stops before it.
     after_master = " orchestra-master" if layout.role == "agent" else ""
-    # `retry` below makes OpenRC send SIGTERM to the supervisor, and SIGKILL only after an hour.
+    # `retry` below means: to stop the service, send SIGTERM, wait up to 3600 s, and then send SIGKILL.
     return f"""\
 #!/sbin/openrc-run
 {_header(layout)}

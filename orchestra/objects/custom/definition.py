@@ -1,8 +1,8 @@
-"""A master's in-memory form of one revision of a CustomResourceDefinition.
+"""The API server's in-memory form of one revision of a CustomResourceDefinition.
 
 A "revision" is one combination of the CustomResourceDefinition's uid, generation and names. For each revision
 that is Established, `orchestra.store.objects.defined_kinds` creates a CustomDefinition, and adds it to the
-registry of kinds. A master is an API server.
+registry of kinds.
 """
 
 import copy
@@ -69,7 +69,7 @@ class CustomDefinition(KindDefinition):
     def retire(self) -> None:
         """Breaks the reference cycle of a replaced or deleted definition, so that it is freed promptly.
 
-        A definition and its versions refer to each other, and a master rarely runs Python's cyclic garbage
+        A definition and its versions refer to each other, and the server rarely runs Python's cyclic garbage
         collector. So the definition replaces its versions with copies that refer to it only weakly. A running
         request that holds an original version still keeps the definition alive.
         """

@@ -13,8 +13,8 @@ class KindDefinition:
     When the CustomResourceDefinition changes, a new instance replaces this one in the registry.
     """
 
-    # The custom kind's group and names, such as example.com and Widget. The same instance is kept when the
-    # CustomResourceDefinition changes.
+    # The custom kind's group and names, such as example.com and Widget. It is "added" at run time, as opposed
+    # to built in. The same instance is kept when only the versions or schemas change.
     kind: AddedKind
     # The versions with `served: true`, if any. A `Resource` describes the kind in one API version.
     forms: Sequence[Resource]

@@ -89,6 +89,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
             errors.too_many("endpoints", len(obj.endpoints), _ENDPOINTS_MAX)
         else:
             is_ipv4 = obj.addressType == "IPv4"
+            # `[:]` makes a list, which is faster to iterate than a repeated protobuf field.
             for index, endpoint in enumerate(obj.endpoints[:]):
                 if is_ipv4 and _is_trivially_valid(endpoint):
                     continue
@@ -227,18 +228,18 @@ def truncated_list_text(values: Sequence[str]) -> str:
 
 
 def _describe_endpoint(out: Description, endpoint: discovery.Endpoint) -> None:
-    """Writes one endpoint for `describe`. The numbers are indentation levels."""
+    """Writes one endpoint for `describe`."""
     conditions = endpoint.conditions
-    out.line(f"- Addresses:\t{', '.join(endpoint.addresses) or '<none>'}", 1)
-    out.line("Conditions:", 2)
-    out.field("Ready", str(conditions.ready).lower() if conditions.HasField("ready") else "<unset>", 3)
+    out.line(f"- Addresses:\t{', '.join(endpoint.addresses) or '<none>'}", level=1)
+    out.line("Conditions:", level=2)
+    out.field("Ready", str(conditions.ready).lower() if conditions.HasField("ready") else "<unset>", level=3)
     if conditions.terminating:
-        out.field("Terminating", "true", 3)
-    out.field("Hostname", endpoint.hostname or "<unset>", 2)
+        out.field("Terminating", "true", level=3)
+    out.field("Hostname", endpoint.hostname or "<unset>", level=2)
     if endpoint.HasField("targetRef"):
-        out.field("TargetRef", f"{endpoint.targetRef.kind}/{endpoint.targetRef.name}", 2)
-    out.field("NodeName", endpoint.nodeName or "<unset>", 2)
-    out.field("Zone", endpoint.zone or "<unset>", 2)
+        out.field("TargetRef", f"{endpoint.targetRef.kind}/{endpoint.targetRef.name}", level=2)
+    out.field("NodeName", endpoint.nodeName or "<unset>", level=2)
+    out.field("Zone", endpoint.zone or "<unset>", level=2)
 
 
 STRATEGY = EndpointSliceStrategy()

@@ -1,11 +1,11 @@
 """Parses the bytes of a manifest, a patch or a similar file into documents, whether it is YAML or JSON.
 
-Time and memory are bounded for any input. Its size is checked before parsing, and a `Budget` enforces two
-more limits. `Budget.values` is how many more values the current document may have. `Budget.is_used_up` is
-true once the YAML aliases (`*name`) have expanded to too much data, as in a "billion laughs" attack.
+Time and memory are bounded for any input. Its size is checked before parsing. During parsing, a `Budget`
+limits two things: the number of values in each document (`values` counts down), and the data that YAML
+aliases (`*name`) expand to, as in a "billion laughs" attack (`is_used_up` is true past that limit).
 
-A `Document` has the `root` of its tree of values, which is None if the document cannot be parsed. Its
-`problems` are its syntax errors, each a `TreeProblem`.
+A `Document` has its syntax errors (`problems`), and the `root` of its tree of values. The root is None if the
+document cannot be parsed at all.
 """
 
 from collections.abc import Iterator

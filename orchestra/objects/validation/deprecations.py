@@ -32,8 +32,8 @@ WARNING_BY_DEPRECATED_LABEL = {
     ),
     "node-role.kubernetes.io/master": 'use "node-role.kubernetes.io/control-plane" instead',
 }
-# Deprecated pod annotations, each with its status and the field that replaces it. A key that ends in a slash
-# is a prefix, which a container's name follows.
+# For each deprecated pod annotation, the start of its warning and the field that replaces it. A key that ends
+# in a slash is a prefix, which a container's name follows.
 _DEPRECATED_ANNOTATIONS = {
     "scheduler.alpha.kubernetes.io/critical-pod": ("non-functional in v1.16+", "priorityClassName"),
     "security.alpha.kubernetes.io/sysctls": ("non-functional in v1.11+", "sysctls"),
@@ -77,13 +77,13 @@ def deprecated_annotation_warnings(
         deprecation = _DEPRECATED_ANNOTATIONS.get(key) or _DEPRECATED_ANNOTATIONS.get(f"{domain}/")
         if deprecation is None:
             continue
-        status, field = deprecation
+        notice, field = deprecation
         context = spec.securityContext if key == POD_SECCOMP else contexts.get(container)
         # Only the replacements seccompProfile and appArmorProfile have a `type`, which is "" if they are
         # unset. For any other `field`, the warning is always given.
         replacement = getattr(context, field, None)
         if not getattr(replacement, "type", ""):
-            yield Violation(f"{path}[{key}]", f'{status}; use the "{field}" field instead')
+            yield Violation(f"{path}[{key}]", f'{notice}; use the "{field}" field instead')
 
 
 def node_label_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:

@@ -38,12 +38,12 @@ class LoadReporter:
         self._clock = clock
         self._send = send
         self._watch = LoadWatch()
-        self._followed = asyncio.Event()
+        self._may_have_pods = asyncio.Event()
 
     def follow(self, uids: Iterable[str]) -> None:
         """Replaces the list of followed pods."""
         self._watch.follow(self._clock.monotonic_ns(), uids)
-        self._followed.set()
+        self._may_have_pods.set()
 
     def answer(self, query: wire.LoadQuery) -> None:
         """Answers a query from the existing samples."""
@@ -52,14 +52,14 @@ class LoadReporter:
     async def run(self) -> None:
         """Samples and reports until it is cancelled."""
         while True:
-            await self._followed.wait()
+            await self._may_have_pods.wait()
             if not (uids := self._watch.uids):
                 # Pause the loop after this iteration. `sample` is still called with the empty list, so that
                 # the sampler closes the cgroup files of the pods that are no longer followed.
-                self._followed.clear()
+                self._may_have_pods.clear()
             samples = await self._sampler.sample(uids)
-            # `step` adds the samples, and returns a report to send without waiting for a query. It has the
-            # pods that have their first measurement, can no longer be measured, or have a sharp rise in load.
+            # `step` adds the samples, and returns a report that must not wait for a query. It lists each pod
+            # that has its first measurement, can no longer be measured, or has a sharp rise in load.
             report = self._watch.step(self._clock.monotonic_ns(), samples)
             if report.pods:
                 self._send(report)

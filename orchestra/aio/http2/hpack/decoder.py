@@ -51,14 +51,14 @@ class HeaderBlock:
         # The decoder's callers fill in these two, so that they parse a repeated block only once.
         # The HTTP/2 layer's result of validating the fields as a request.
         self.request: RequestFields | None = None
-        # The gRPC layer's result of parsing the fields.
+        # The gRPC layer's result of parsing the fields as request headers, response headers or trailers.
         self.parsed: object = None
 
 
 class HpackDecoder:
     """Decodes the header blocks that one peer sends on one connection.
 
-    list_bytes_max: a block whose decoded size exceeds this is marked as too large.
+    list_bytes_max: a block whose decoded size (HTTP/2's "header list size") exceeds this `is_too_large`.
     fields_max: a block with more fields raises TooManyFields, which is fatal for the connection.
     """
 

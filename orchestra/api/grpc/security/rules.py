@@ -1,4 +1,4 @@
-"""The rights that a caller needs for each method of the gRPC API.
+"""The rights that a caller needs for each method of the gRPC API of a master (a control plane server).
 
 A right is a permission such as "get this pod", expressed as RBAC `Attributes`. An `AccessRule` returns the
 rights for one request, and access control checks all of them before the handler runs. EVERYTHING is the right
@@ -42,8 +42,8 @@ def _usage_rule(resource: str) -> AccessRule:
             "get" if request.name else "list",
             "metrics.k8s.io",
             resource,
-            getattr(request, "namespace", ""),
-            request.name,
+            namespace=getattr(request, "namespace", ""),
+            name=request.name,
         ),
     )
 
@@ -83,27 +83,37 @@ def _read_backup_rule(request: Any) -> Sequence[Attributes]:
 
 # The rules by service and method.
 _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
-    # `rules_for` adds the rules for this service's other methods, whose names are the keys of RIGHTS.
+    # `rules_for` adds the rules for this service's other methods, such as Get and List.
     "api.v1.Objects": {
         "Kinds": any_user,
         "Evict": lambda request: (
-            Attributes("create", "", "pods", request.metadata.namespace, request.metadata.name, "eviction"),
+            Attributes(
+                "create",
+                "",
+                "pods",
+                request.metadata.namespace,
+                request.metadata.name,
+                subresource="eviction",
+            ),
         ),
     },
     "api.v1.Logs": {
-        "Read": lambda request: (Attributes("get", "", "pods", request.namespace, request.pod, "log"),)
+        "Read": lambda request: (
+            Attributes("get", "", "pods", request.namespace, request.pod, subresource="log"),
+        )
     },
     # The handler checks the rights, because only the stream's first message names the pod.
     "streams.v1.Streams": {"Open": any_user},
     "metrics.v1.Metrics": {
         "Nodes": _usage_rule("nodes"),
         "Pods": _usage_rule("pods"),
+        # Returns the data for the kubelet's stats and metrics endpoints.
         "Stats": _named_rule(Attributes("get", "", "nodes", subresource="proxy"), "name"),
     },
     # Overview, Why and WhyUrl summarize the cluster, and explain an object's state and a URL's routing.
     # History returns the resource usage and events of the last 24 hours. These handlers omit what the caller
-    # may not read. Masters use CopyHistory and AddMarks to exchange that history among themselves, and these
-    # two handlers refuse every other caller.
+    # may not read. CopyHistory streams that history to another master, and AddMarks records in it the changes
+    # that users have made. These two handlers refuse every caller that is not a master.
     "insight.v1.Insight": dict.fromkeys(
         ("Overview", "Why", "WhyUrl", "History", "CopyHistory", "AddMarks"), any_user
     ),
@@ -153,7 +163,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "CreateToken": any_user,
     },
     "access.v1.Reviews": {
-        # Authorities returns the CA certificates. The Session methods sign in to and out of the dashboard.
+        # Authorities returns the CA certificates. CreateSession and EndSession are the dashboard's login and
+        # logout.
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
         **dict.fromkeys(("CreateSession", "EndSession"), any_user),
         "ReviewAccess": _review_access_rule,
@@ -181,6 +192,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
 def rules_for(kinds: Registry) -> Mapping[str, AccessRule]:
     """Returns the rule of each method, by its gRPC path. `kinds` has the kinds that the master serves."""
     return {
+        # The keys of RIGHTS are method names.
         **{f"/orchestra.api.v1.Objects/{method}": access_rule_for(kinds, method) for method in RIGHTS},
         **{
             f"/orchestra.{service}/{method}": rule

@@ -1,6 +1,6 @@
 """A short-lived child process that talks to an ACME server (RFC 8555) with certbot's library.
 
-The leader (the control plane server that runs the controllers) starts it, in `acme_client.py`. It is a
+`acme_client.py` starts it from the leader (the control plane server that runs the controllers). It is a
 separate process because the library blocks, and its memory would otherwise stay in the leader. Each line of
 input is JSON: the name of a method of `AcmeSession`, and its arguments. Each line of output has the method's
 `result`, or the fields of an `acme_client.AcmeError`.
@@ -61,7 +61,7 @@ class _NewOrder(messages.NewOrder):
 
 
 class _Network(client.ClientNetwork):
-    """The library's HTTP client, with a size limit for responses. It keeps the last one for its headers."""
+    """The library's HTTP client. It limits the size of responses, and remembers the last response."""
 
     last_response = requests.Response()
 
@@ -157,7 +157,7 @@ class AcmeSession:
 
     def __init__(self) -> None:
         self.net = _Network(alg=ES256, user_agent="orchestra", timeout=_REQUEST_SECONDS)
-        self._url = ""
+        self._order_url = ""
         # The URLs of the order's authorizations that are not valid yet, and the challenges to answer.
         self._authorizations: list[str] = []
         self._unanswered: list[messages.ChallengeBody] = []
@@ -222,10 +222,14 @@ class AcmeSession:
                         raise
             return self._post(url, _NewOrder(identifiers=names)).headers["Location"]
         except messages.Error as error:
-            blamed = {it.identifier.value: _error_text(it) for it in error.subproblems or () if it.identifier}
-            if error.code == "rejectedIdentifier" and not blamed:
-                blamed = {host: _error_text(error) for host in hosts if f'"{host}"' in str(error.detail)}
-            raise OrderFailed(_error_text(error), {} if self._is_temporary_failure() else blamed) from None
+            host_errors = {
+                it.identifier.value: _error_text(it) for it in error.subproblems or () if it.identifier
+            }
+            if error.code == "rejectedIdentifier" and not host_errors:
+                host_errors = {host: _error_text(error) for host in hosts if f'"{host}"' in str(error.detail)}
+            raise OrderFailed(
+                _error_text(error), {} if self._is_temporary_failure() else host_errors
+            ) from None
 
     def _is_temporary_failure(self) -> bool:
         """Whether the last request failed for a temporary reason: no response, 429, or a server error."""
@@ -242,14 +246,14 @@ class AcmeSession:
             raise OrderFailed(f"the order is gone: {_error_text(error)}") from None
 
     def _order(self) -> messages.Order:
-        return cast(messages.Order, messages.Order.from_json(self._fetch(self._url)))
+        return cast(messages.Order, messages.Order.from_json(self._fetch(self._order_url)))
 
     def _authorization(self, url: str) -> messages.Authorization:
         return cast(messages.Authorization, messages.Authorization.from_json(self._fetch(url)))
 
     def challenges(self, url: str, hosts: list[str]) -> list[tuple[str, str, str]]:
         """Returns (host, token, key authorization) for each HTTP-01 challenge that the order still needs."""
-        self._url = url
+        self._order_url = url
         self._authorizations = []
         self._unanswered = []
         order = self._order()
@@ -304,7 +308,7 @@ class AcmeSession:
             self._post(offered.uri, offered.chall.response(self.net.key))
         deadline = time.monotonic() + _POLL_SECONDS
         failed: dict[str, str] = {}
-        ended = None
+        inconclusive = None
         for url in self._authorizations:
             poll_count = 0
             found = self._authorization(url)
@@ -318,11 +322,11 @@ class AcmeSession:
                     _error_text(error) if error else "its authorization is invalid"
                 )
             elif found.status.name != "valid":
-                ended = found
+                inconclusive = found
         if failed:
             raise OrderFailed("the validation has failed", failed)
-        if ended is not None:
-            raise _authorization_failure(ended)
+        if inconclusive is not None:
+            raise _authorization_failure(inconclusive)
 
     def finish(self, key: str, hosts: list[str]) -> str:
         """Finalizes the order, unless that was already done, and returns the certificate chain as PEM.
@@ -367,7 +371,7 @@ class AcmeSession:
 
 
 def _run_call(session: AcmeSession, method: str, arguments: dict[str, Any]) -> dict[str, Any]:
-    """Runs one call, and returns its line of output."""
+    """Calls one method of the session, and returns the JSON object with its result or its error."""
     try:
         return {"result": getattr(session, method)(**arguments)}
     except Exception as error:  # noqa: BLE001 - a wrong answer makes the library raise almost anything

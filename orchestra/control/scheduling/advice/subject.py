@@ -89,13 +89,13 @@ class SchedulingSubject:
             # Old pods without a node are not available, and so they leave first.
             old = [pod.metadata.uid for pod in sorted(self.outdated, key=lambda pod: bool(pod.spec.nodeName))]
             running = sum(bool(pod.spec.nodeName) for pod in self.outdated)
-            gone = 0
+            gone_count = 0
             for index, pod in enumerate(self.waiting):
                 # For availability, as many old pods must keep running as there are new pods still to be
                 # placed, less maxUnavailable. The other old pods leave before this pod is placed.
                 staying = min(running, max(0, len(self.waiting) - index - self.unavailable))
-                yield PlacementStep(pod, old[gone : len(old) - staying])
-                gone = len(old) - staying
+                yield PlacementStep(pod, before=old[gone_count : len(old) - staying])
+                gone_count = len(old) - staying
             return
         identity_of = _node_of if self.order is ReplacementOrder.BY_NODE else _name_of
         uids = {identity_of(pod): [pod.metadata.uid] for pod in self.outdated}
@@ -109,10 +109,12 @@ class SchedulingSubject:
         The simulation schedules the result, to find out whether that change would help.
         """
         replaced = self.placed if self.rolls else ()
-        renewed = [_edited_pod(pod, edits, rolls=self.rolls) for pod in (*self.waiting, *replaced)]
+        edited_pods = [_edited_pod(pod, edits, rolls=self.rolls) for pod in (*self.waiting, *replaced)]
         if not self.rolls:
-            return replace(self, waiting=renewed)
-        return replace(self, placed=(), waiting=renewed, outdated=(*self.outdated, *self.waiting, *replaced))
+            return replace(self, waiting=edited_pods)
+        return replace(
+            self, placed=(), waiting=edited_pods, outdated=(*self.outdated, *self.waiting, *replaced)
+        )
 
 
 def draft_uid(name: str) -> str:

@@ -57,6 +57,7 @@ def _parser_check(parse: Callable[[str], object], message: str = "") -> Check:
     return check
 
 
+# The numbers are each format's `pattern_length`.
 _FORMATS: Final = {
     "dns1123Label": NamedFormat(names.dns_label, 30),
     "dns1123Subdomain": NamedFormat(names.dns_subdomain, 60),

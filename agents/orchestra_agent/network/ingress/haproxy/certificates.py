@@ -17,7 +17,7 @@ from orchestra_agent.network.ingress.haproxy.escaping import digest
 from orchestra_agent.network.ingress.haproxy.hosts import HOST_NAME_PATTERN
 from orchestra_agent.network.ingress.haproxy.tenancy import matching_wildcards, trusted_namespaces
 
-# The limit on negative filters ("!NAME") in one line, which has to fit into a command of the runtime API.
+# The most negative filters ("!NAME") in one line, which has to fit into a command of HAProxy's runtime API.
 _EXCEPTIONS_MAX: Final = 100
 # The limit on the names that are read from one certificate.
 _NAMES_MAX: Final = 300
@@ -65,8 +65,8 @@ def choose_certificates(
         if not name or not HOST_NAME_PATTERN.fullmatch(name):
             continue
         candidates = [key for key in _matching_keys(name) if key in own]
-        # `target_port` is 0 for a port of the nodes, which the hosts of all namespaces share. Any other front
-        # belongs to one Gateway.
+        # A Gateway's own front has a `target_port`, to which the Gateway's Service forwards. A front without
+        # one listens directly on a port of each node, and the hosts of all namespaces share it.
         is_shared_front = not front.target_port
         if candidates and candidates[0][0] != name and is_shared_front:
             candidates = _inheritable(candidates, own, its_hosts)
@@ -89,9 +89,9 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
     # and from kube-system, which only administrators write to. For any other host, the result is None.
     trusted = trusted_namespaces(hosts[0])
     if trusted is None:
-        # The host belongs to a Gateway's listener, and may inherit only from the namespace of that
-        # listener's certificate. The listener is taken to be the first key without `one_label`, since
-        # only Ingresses set that.
+        # The host belongs to a Gateway's listener, and may inherit only from the namespace of that listener's
+        # certificate. Only Ingresses set `one_label`, so the listener is taken to be the most specific host
+        # without it.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]

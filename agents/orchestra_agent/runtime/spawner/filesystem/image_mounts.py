@@ -63,6 +63,7 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
         devices.make_devices(dev)
     except PermissionError:
         # Creating devices is not allowed in a user namespace. Bind-mount the node's standard devices instead.
+        # `bind_devices` puts them into `root`/dev.
         devices.bind_devices(root=os.path.dirname(dev))
     # The new /dev has a symlink `core` to /proc/kcore, which would dangle on a kernel without that file.
     # `node.masked` has the paths to mask in every container. It includes /proc/kcore only if that exists.
@@ -90,8 +91,10 @@ def mount_all(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[M
     with the volumes, because a volume or a symlink determines where they end up. Raises: OSError.
     """
     security = security_of(config)
-    volumes = {os.path.normpath(f"/{target.lstrip('/')}") for _, target, *_ in config["mounts"]}
-    # `image_volumes` has the paths that the image declares with VOLUME. Only /etc matters here.
+    # The paths in the container at which volumes will be mounted.
+    volumes = {os.path.normpath(f"/{target.lstrip('/')}") for _source, target, *_ in config["mounts"]}
+    # `image_volumes` has the paths that the image declares with VOLUME. One at /etc would cover the files
+    # that are mounted there.
     volumes.update("/etc" for path in config["image_volumes"] if path.strip("/") == "etc")
     _mount_sys(node, security)
     shm = _mount_dev(node, pod, security)
@@ -137,7 +140,8 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         return
     if not security["privileged"]:
         mount("", f"{root}/sys", "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_NOSUID_NODEV_NOEXEC)
-    # `unmasked` is procMount: Unmasked. `masked_in_images` has the CPUs' thermal_throttle directories.
+    # `unmasked` is procMount: Unmasked. `masked_in_images` has more paths to mask in containers that run an
+    # image: the CPUs' thermal_throttle directories.
     if not security["unmasked"]:
         for path in (*node.masked, *node.masked_in_images):
             if path.startswith("/sys/") and os.access(root + path, os.F_OK):
@@ -154,8 +158,8 @@ def _mount_etc_files(
     root = node.mount_point
     deferred = []
     etc_is_plain_directory = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
-    # `files_of_images` maps each shared file's path in the container to its path on the node.
-    for path, source in pod.files_of_images().items():
+    node_path_by_container_path = pod.files_of_images()
+    for path, source in node_path_by_container_path.items():
         if path in volumes:
             continue
         # As in Kubernetes, /etc/hosts is writable even with readOnlyRootFilesystem.

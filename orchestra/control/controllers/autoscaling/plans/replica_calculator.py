@@ -70,7 +70,7 @@ class UnusableMetric(Exception):
 
 
 class NoMeasurements(UnusableMetric):
-    """A metric has no measurements, which is normal for a short time after a start."""
+    """A metric has no measurements. The caller waits a while for some, before it reports a failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,8 @@ class Proposal:
 
     replicas: int
     # The replicas that would be needed if the pods with brief measurements were idle; at most `replicas`.
-    # Later scale-ups are limited relative to this number, so that repeated spikes do not each add replicas.
+    # The autoscaler's scale-up policies count from recent values of this, so that repeated CPU spikes do not
+    # each add replicas.
     sustained: int
     # A lower limit for a scale-down. It keeps replicas for the pods whose load may not have been measured.
     floor: int
@@ -243,26 +244,26 @@ def _request(pod: core.Pod, resource: str, container: str) -> int:
     """Returns the resource request of a pod, or of one container if `container` is not empty."""
     name = pod.metadata.name
     # An "amount" is an integer: millicores for CPU, and bytes for memory.
-    unit = _MEASURED[resource][1]
+    milli_per_amount = _MEASURED[resource][1]
     if pod.spec.resources.requests and not container:
         # These are the whole pod's effective requests, in which the pod-level ones take precedence.
         if (amount := pod_amounts(pod.spec).get(resource)) is None:
             raise UnusableMetric(f"missing pod-level request for {resource} in Pod {name}")
-        return amount * unit
+        return amount * milli_per_amount
     total = 0
     for each in _long_running_containers(pod, container):
         if resource not in each.resources.requests:
             raise UnusableMetric(f"missing request for {resource} in container {each.name} of Pod {name}")
         total += amount_of(resource, each.resources.requests[resource].string)
-    return total * unit
+    return total * milli_per_amount
 
 
 def _sample(load: PodUsage | None, names: list[str], resource: str) -> _Sample | None:
     """Sums the usage of the named containers. Returns None unless all of them were measured."""
     if load is None or not names or not all(name in load.containers for name in names):
         return None
-    position, unit = _MEASURED[resource]
-    value = sum(load.containers[name][position] for name in names) * unit
+    position, milli_per_amount = _MEASURED[resource]
+    value = sum(load.containers[name][position] for name in names) * milli_per_amount
     # CPU usage is averaged over a window that starts at `began_ns` and lasts `window_ns`.
     return _Sample(value, load.began_ns, resource == "cpu" and load.window_ns < _BRIEF_NS)
 
@@ -320,13 +321,13 @@ def _cap_young_pods(
     which would look like load and cause another scale-up. If all pods are young, those that became ready
     first set the cap.
     """
-    since = {pod.metadata.name: _readiness_changed_ns(pod) for pod in observed.pods}
-    first_ns = min(since[name] for name in values)
+    ready_since_ns = {pod.metadata.name: _readiness_changed_ns(pod) for pod in observed.pods}
+    first_ready_ns = min(ready_since_ns[name] for name in values)
     to_wall_ns = observed.wall_ns - observed.now_ns
     cap = max(
         value
         for name, value in values.items()
-        if since[name] <= max(first_ns, samples[name].began_ns + to_wall_ns - _YOUNG_NS)
+        if ready_since_ns[name] <= max(first_ready_ns, samples[name].began_ns + to_wall_ns - _YOUNG_NS)
     )
     return {name: min(value, cap) for name, value in values.items()}
 
@@ -404,18 +405,19 @@ def _propose_from_pods(
     current = observed.scale.spec.replicas
     measured = per_pod_target.ratio(values)
     if measured > 1:
-        filled = _cap_young_pods(observed, samples, values) if resource == "cpu" else values
-        filled = filled | dict.fromkeys((*missing, *unready), 0)
+        adjusted = _cap_young_pods(observed, samples, values) if resource == "cpu" else values
+        adjusted = adjusted | dict.fromkeys((*missing, *unready), 0)
     else:
-        filled = values | {name: per_pod_target.assumed(name) for name in missing}
-    ratio = per_pod_target.ratio(filled)
+        adjusted = values | {name: per_pod_target.assumed(name) for name in missing}
+    ratio = per_pod_target.ratio(adjusted)
     # Nothing is scaled if `measured` is 1, or if the adjusted values put the ratio on the other side of 1.
     is_reversed = measured == 1 or (ratio > 1) != (measured > 1)
-    replicas = current if is_reversed else _unless_tolerated(observed, ratio, math.ceil(ratio * len(filled)))
+    wanted = math.ceil(ratio * len(adjusted))
+    replicas = current if is_reversed else _unless_tolerated(observed, ratio, wanted)
 
     brief = {name for name in values if samples[name].is_brief}
     sustained = replicas
-    # A scale-up that is based on no brief measurement counts as sustained in full.
+    # For a scale-up without any brief measurement, `sustained` remains equal to `replicas`.
     if brief or replicas <= current:
         sustained = min(
             replicas, math.ceil(per_pod_target.ratio(values | dict.fromkeys(brief, 0)) * len(values))

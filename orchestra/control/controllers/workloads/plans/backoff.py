@@ -37,7 +37,7 @@ _MESSAGE = "Back-off creating pods, since they end soon after: "
 
 @dataclass(frozen=True, slots=True)
 class BackoffState:
-    """The back-off of one owner, or for a DaemonSet of one node."""
+    """The back-off of one owner. A DaemonSet has a separate one for each node."""
 
     # How many pods that ended early were replaced without a wait.
     immediate_replacements: int = 0
@@ -108,7 +108,7 @@ def state_at(state: BackoffState, now_ns: int) -> BackoffState:
 
 
 def next_change_ns(state: BackoffState) -> int | None:
-    """Returns when the state next changes by the passing of time, so that a reconcile is due; or None."""
+    """Returns when the wait ends or the state is reset, for the next reconcile. None if no wait has begun."""
     if state.round == 0:
         return None
     return state.until_ns if state.held else state.reset_ns
@@ -128,7 +128,7 @@ def restored_state(age_ns: int, cause: str, now_ns: int) -> BackoffState:
 
 
 def has_ended_early(pod: core.Pod, node: core.Node | None, wall_ns: int) -> bool:
-    """Whether a pod that ends now has ended early, and not because its node was lost.
+    """Whether a pod that ends now has ended early, unless its node became not ready after its creation.
 
     `node` is the pod's node, or None if it has none or the Node is gone. `wall_ns` is the current time.
     """

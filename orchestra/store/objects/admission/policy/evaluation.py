@@ -37,7 +37,7 @@ _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "Request
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
 # A write reports no more failures than this as warnings, and as many to the audit log.
 _REPORTED_MAX: Final = 64
-# Once a write has this many preconditions, `_parameter_by_name` adds no more.
+# Once a write is conditional on this many other objects being unchanged, `_parameter_by_name` adds no more.
 _PRECONDITIONS_MAX: Final = 32
 
 
@@ -59,7 +59,7 @@ class PolicyReview:
         self._denial: PolicyFailure | None = None
         # An ordered set.
         self._warnings: dict[str, None] = {}
-        self._audited: list[Json] = []
+        self._audited_failures: list[Json] = []
 
     async def apply(self, policy: BoundPolicy, form: Resource) -> None:
         """Evaluates a policy that matches the request. Raises: ApiError.
@@ -69,8 +69,8 @@ class PolicyReview:
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
-            # An API server that has just started may not know the kind yet. Wait until it has loaded all
-            # existing CustomResourceDefinitions.
+            # An API server that has just started may not know the kind yet. Wait until `defined`, its tracker
+            # of custom kinds, has loaded all existing CustomResourceDefinitions.
             await self._objects.defined.catch_up()
         params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
@@ -166,8 +166,8 @@ class PolicyReview:
                 self._warnings[
                     f"Validation failed for {_describe_policy(policy, binding)}: {failure.message}"
                 ] = None
-            if "Audit" in actions and len(self._audited) < _REPORTED_MAX:
-                self._audited.append(
+            if "Audit" in actions and len(self._audited_failures) < _REPORTED_MAX:
+                self._audited_failures.append(
                     {
                         "message": failure.message,
                         "policy": policy.name,
@@ -196,8 +196,8 @@ class PolicyReview:
         denial = self._denial
         for warning in self._warnings:
             attributes.warn(warning)
-        if self._audited:
-            attributes.annotate(_FAILURES_KEY, json.dumps(self._audited, separators=(",", ":")))
+        if self._audited_failures:
+            attributes.annotate(_FAILURES_KEY, json.dumps(self._audited_failures, separators=(",", ":")))
         if denial is not None:
             refusal = attributes.forbidden(denial.message)
             # The cause has a message, but no field path and no reason.
