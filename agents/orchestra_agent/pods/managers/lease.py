@@ -69,8 +69,10 @@ class NodeLease:
         while True:
             seen_version = registration.version
             if registration.lease_until_ns > self._enforced_ns:
-                await self._runtime.set_lease(registration.lease_until_ns)
-                self._enforced_ns = registration.lease_until_ns
+                # A master may renew the lease again during the call.
+                until_ns = registration.lease_until_ns
+                await self._runtime.set_lease(until_ns)
+                self._enforced_ns = until_ns
                 # This increments `version`, and so wakes `wait_until_held`.
                 registration.notify()
                 continue
