@@ -23,7 +23,7 @@ QUICK = Pace(30, SMALL_CLUSTER_PACE.keepalive._replace(timeout_ms=60_000))
 
 @pytest.fixture(autouse=True)
 def large(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_info, "pace_of", lambda *_: QUICK)
+    monkeypatch.setattr(cluster_info, "pace_of", lambda *_, **__: QUICK)
 
 
 class Node(SimulatedAgent):

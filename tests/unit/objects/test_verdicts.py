@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 import yaml
 
-from orchestra.base.errors import Violation
+from orchestra.base.errors import LenientViolation, Violation
 from orchestra.control.controllers.workloads.plans.controller_revisions import revision_for_template
 from orchestra.objects import kinds
 from orchestra.objects.codec import from_manifest, served_json, to_json
@@ -314,8 +314,8 @@ def test_an_annotation_names_the_class() -> None:
 
 
 def test_a_claims_malformed_limit_does_not_break_its_warnings() -> None:
-    """Validation does not look at a claim's limits, so a protobuf client can store any text there."""
+    """The rule for a claim's limits is lenient, so a gRPC client can store any text there."""
     claim = stored("PersistentVolumeClaim")
     claim.spec.resources.limits["storage"].string = "abc"
-    assert validate_create(claim) == []
+    assert [type(each) for each in validate_create(claim)] == [LenientViolation]
     assert warnings_of(claim) == warnings_of(claim, claim) == []
