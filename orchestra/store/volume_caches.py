@@ -31,7 +31,7 @@ class VolumeCaches:
         self.volumes = informers.of(PERSISTENT_VOLUME)
         self.classes = informers.of(STORAGE_CLASS)
         self.informers = (self.pods, self.claims, self.volumes, self.classes)
-        # `sparse` is an optimization: a pod without claims is indexed again only if its spec changes.
+        # `sparse` lets the informer skip `claim_keys` for a pod without claims, until the pod's spec changes.
         self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
         # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])

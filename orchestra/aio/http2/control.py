@@ -117,7 +117,7 @@ class ControlFrames:
         self._overhead.charge(FRAME_COST)
         if setting == frames.HEADER_TABLE_SIZE:
             if value < frames.HEADER_TABLE_BYTES_DEFAULT:
-                # Our HPACK encoder never uses the dynamic table, but must still announce a smaller size (0).
+                # Our HPACK encoder never uses the dynamic table, but must confirm a lower limit. It sends 0.
                 self._sender.disable_header_table()
         elif setting == frames.ENABLE_PUSH:
             if value > (0 if self._client else 1):
@@ -181,10 +181,10 @@ class ControlFrames:
     def _acknowledge_or_delay(self, payload: bytes) -> None:
         """Acknowledges a ping, or delays that if the previous acknowledgment was recent.
 
-        If a ping is already being delayed, both are acknowledged at once. A delay causes a PING_DELAYED
-        event, whose data is the number of seconds after which its handler must call `answer_ping`.
+        If an earlier ping is still being delayed, both are acknowledged immediately. A delay causes a
+        PING_DELAYED event, whose data is the number of seconds until its handler must call `answer_ping`.
         """
-        # `now` is the time at which the connection began to parse the current input.
+        # The connection stores the current time in the limiter whenever input arrives.
         now = self._overhead.now
         should_delay = now < self._delays_pings_until and not self._delayed_ping
         self.answer_ping(now)

@@ -15,7 +15,8 @@ from orchestra.cli.session import Session
 async def reachable_master_addresses(session: Session) -> list[str]:
     """Returns the TCP addresses given with --master, or else those in the user's configuration.
 
-    If the configuration has fewer than two, the addresses that the masters advertise are added.
+    If the configuration has none, the addresses that the masters advertise are used. If it has only one, they
+    are added to it, provided that the cluster has several masters.
     Raises: UsageError if there is no TCP address at all.
     """
     # `session` is this run of the command: `options` has its flags, and `settings` the user's configuration.

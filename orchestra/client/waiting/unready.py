@@ -1,4 +1,4 @@
-"""Explains why pods are not ready, when a command such as `orchestra wait` or `rollout status` times out."""
+"""Explains why pods are not ready or how a Job has ended, for commands that wait, like `orchestra wait`."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, cast
@@ -114,7 +114,7 @@ async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
     """
     kind = kind_of(obj)
     metadata = obj.metadata
-    # `keeps_pods_running` is true for workloads with long-running pods, such as Deployments.
+    # `keeps_pods_running` is true for DaemonSets, and for the built-in kinds with a `scale` subresource.
     if kind not in (POD, JOB) and not keeps_pods_running(kind):
         return []
     try:

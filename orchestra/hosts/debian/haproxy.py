@@ -47,7 +47,7 @@ _TARGET_PATHS: Final = {
 # The executable of a packed HAProxy, stored at BUNDLE_EXECUTABLE_PATH. It runs the real program through the
 # packed loader. At a reload, HAProxy's main process executes its argv[0], this script, and so becomes a shell
 # whose children are the running workers. The script therefore uses only shell builtins: while waiting for a
-# subprocess, the shell could also reap a worker.
+# subprocess, the shell could also reap a worker, and HAProxy would never learn that the worker has exited.
 _LAUNCHER_SCRIPT: Final = b"""#!/bin/sh
 cd -P "${0%/*}/.." || exit
 own=$PWD
@@ -125,8 +125,8 @@ def unpack(packed: PackedHAProxy, folder: Path) -> None:
 
 def _cache_path(arch: str, workspace: BuildWorkspace, debian: DebianArchive) -> Path:
     """Returns the path of an architecture's packed HAProxy in the cache."""
-    # `workspace.cache_path` updates the modification time of the path that it returns. The packed file is one
-    # level below that path, because its own modification time must record the last check for updates.
+    # `workspace.cache_path` touches the path that it returns, to mark it as recently used. The packed file is
+    # one level below that path, because its own modification time must record the last check for updates.
     return (
         workspace.cache_path("haproxies", (arch, debian.url, _LAUNCHER_SCRIPT, _TARGET_PATHS))
         / "haproxy.tar.gz"

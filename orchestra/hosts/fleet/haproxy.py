@@ -16,15 +16,16 @@ from orchestra.hosts.services.layout import AGENT
 
 
 async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
-    """Installs Debian's newest HAProxy on a node that has no suitable one, or got one from an earlier call.
+    """Installs Debian's newest HAProxy on a node that has no suitable one.
 
-    `bundles` builds the archive, and the module `releases` unpacks it on the host. A cluster works without
-    HAProxy, so a failure is only a warning. Raises: Unreachable if SSH fails.
+    If Orchestra has installed the node's HAProxy before, it is updated. `bundles` builds the archive, and the
+    module `releases` unpacks it on the host. A cluster works without HAProxy, so a failure is only a warning.
+    Raises: Unreachable if SSH fails.
     """
     # Only hosts with the role AGENT are nodes.
     if AGENT not in remote.host.roles:
         return
-    # The name of the HAProxy archive that an earlier call has installed on the host, or "" if there is none.
+    # The name of the HAProxy archive that Orchestra has installed on the host before, or "" if there is none.
     # The name changes with the versions of the Debian packages in the archive.
     installed = ""
     try:
@@ -43,7 +44,7 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
         if archive.name != installed:
             remote.show_step("copying HAProxy")
             await releases.add_haproxy(remote.shell, archive)
-            # Show the host as idle again, as the command may work on other hosts before this one.
+            # Replace "copying HAProxy", which would otherwise stay on screen until this host's next step.
             remote.show_step("waits for its turn")
             if installed:
                 remote.show_note("has a newer HAProxy, which a running proxy takes at its next reload")

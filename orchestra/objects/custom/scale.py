@@ -68,6 +68,7 @@ class ScalePaths:
             try:
                 value = _value_at(content, steps, type_)
             except _WrongType as error:
+                # The message shows the expected type's zero value (0 or ""), and not the actual value.
                 yield Violation(
                     _format_path(steps), f"""Invalid value: {"0" if type_ is int else '""'}: {error}"""
                 )

@@ -3,7 +3,7 @@
 Orchestra can replicate such a volume by copying it to other nodes, and can fail over to a copy if the
 volume's node is lost. This module turns the problems that the control plane records in a volume's annotations
 into `Finding` objects, for the command `orchestra doctor` and for the dashboard. A finding is a fault with
-its remedy. `is_fatal` is for faults that keep the whole cluster from working.
+its remedy. None of these findings is fatal, which would mean that the whole cluster cannot work.
 
 The annotation FAILURE says why the volume's node cannot provide it, and NO_FAILOVER why the volume cannot
 fail over. Nodes keep a record of each of their volumes. If a PersistentVolume is missing or outdated, as
@@ -24,7 +24,7 @@ from orchestra.pb import storage
 def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
     """Yields findings for volumes that are unavailable, were recovered, or cannot be copied or fail over."""
     for volume in all_volumes:
-        # Skip the volumes that are on no node, and those whose data is about to be deleted.
+        # Skip the volumes that the provisioner has not placed on a node, and those about to be erased.
         if volumes.node_of(volume) and not volumes.is_marked_for_erasure(volume):
             yield from _findings(volume)
 

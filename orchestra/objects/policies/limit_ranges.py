@@ -94,7 +94,7 @@ def _subjects(obj: "ObjectWithSpec", type_: str) -> Iterator[tuple[str, Amounts,
             # A claim has no limits, so its request serves as both.
             yield "", parse_amounts(obj.spec.resources.requests), parse_amounts(obj.spec.resources.requests)
     elif type_ == "Pod":
-        # The pod's totals are integers (millicores for CPU), which `from_integers` converts to quantities.
+        # A pod's effective requests and limits are integers (millicores for CPU), and become quantities here.
         # `pod_limits` omits a resource that some container does not limit, unless spec.resources limits it.
         yield "", from_integers(pod_amounts(obj.spec, "requests")), from_integers(pod_limits(obj.spec))
     elif type_ == "Container":

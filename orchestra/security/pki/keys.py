@@ -46,14 +46,14 @@ def public_key_of(private_key: bytes) -> bytes:
 
 
 def key_id(public_key: bytes) -> str:
-    """Returns the ID of a public key, which is a hash of 32 hexadecimal digits."""
+    """Returns the ID of a public key: the first 32 hexadecimal digits of its SHA-256."""
     return hashlib.sha256(public_key).hexdigest()[:32]
 
 
 def wrap(data: bytes, public_key: bytes) -> bytes:
     """Encrypts data for the holder of a key, with HPKE (RFC 9180). Raises: BadRequest.
 
-    For example, the cluster's secret keys are encrypted this way for each master (control plane server).
+    For example, the CA's private key is encrypted this way for each master (control plane server).
     """
     return _SUITE.encrypt(data, load_public_key(public_key), info=_PURPOSE)
 

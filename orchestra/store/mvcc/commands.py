@@ -60,7 +60,7 @@ class LeaseExpire:
 
 @dataclass(frozen=True, slots=True)
 class LeaseCheckpoint:
-    """Records the remaining time of leases, as pairs (lease id, seconds), for the next Raft leader."""
+    """Records the remaining time of leases as (lease id, seconds), so that it survives a change of leader."""
 
     remaining: Sequence[tuple[int, int]]
 
@@ -101,7 +101,7 @@ _RANGE_OPTIONS = tuple(field.name for field in pb.Range.DESCRIPTOR.fields if fie
 _range_options = attrgetter(*_RANGE_OPTIONS)
 _DEFAULT_RANGE_OPTIONS = _range_options(Range(b""))
 # Nested transactions up to this size are decoded through a cache. Every write by a controller contains the
-# same small one, which checks that the writing server is still the one elected to run the controllers.
+# same small one, which checks that the writing process is still the one elected to run the controllers.
 _CACHED_TXN_BYTES_MAX = 256
 # `_COMPARE_HEADS[result][target]` is the start of an encoded Compare: the fields `result` and `target`, and
 # the tag of the field `key`.
@@ -242,8 +242,8 @@ def _encoded_txn(txn: Txn) -> bytes:
     """Encodes a Txn's fields: compare (1), success (2), failure (3) and puts (4).
 
     If `txn.success` consists of several puts, none of which sets `prev_kv`, `ignore_value` or `ignore_lease`,
-    they are written to the field `puts` instead. That has parallel lists of keys and values, which decode
-    faster.
+    they are written to the field `puts` instead. That has parallel lists of keys, values and leases, which
+    decode faster.
     """
     parts = [_encoded_compare(compare) for compare in txn.compare]
     puts_field = b""
@@ -289,6 +289,7 @@ def _encoded_op(op: Op) -> bytes:
         value = op.value
         data = b"".join((b"\x0a", varint(len(key)), key, b"\x12", varint(len(value)), value))
         if op.lease or op.prev_kv or op.ignore_value or op.ignore_lease:
+            # In protobuf, concatenating two encoded messages merges their fields.
             data += _put_options(op.lease, op.prev_kv, op.ignore_value, op.ignore_lease)
         return _field(b"\x12", data)
     if isinstance(op, Txn):

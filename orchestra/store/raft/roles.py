@@ -51,7 +51,7 @@ def _reset(state: RaftState, term: int, leader: int) -> None:
         abandon_reads(state)
     state.leader = leader
     state.votes = {}
-    # The answers to this member's real vote requests. `votes` is also used for pre-votes.
+    # The answers to this member's last real election. Unlike `votes`, it never has answers to pre-votes.
     state.candidacy_votes = {}
     state.followers = {}
     # Members that were removed from the group, but may not know it yet.
@@ -95,7 +95,7 @@ def become_candidate(state: RaftState) -> None:
     restart_election_timer(state)
     state.role = RaftRole.CANDIDATE
     state.vote = state.node
-    # Both fields refer to the same dictionary, so that each vote is recorded in both.
+    # Both fields share one dictionary. A later pre-vote replaces `votes`, and keeps `candidacy_votes`.
     state.votes = state.candidacy_votes = {state.node: True}
 
 

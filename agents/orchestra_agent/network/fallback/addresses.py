@@ -59,7 +59,7 @@ class LoopbackPlan:
 
     # The loopback address.
     host: str
-    # The place that clients should use for each port of the Service. It has the substitute, if there is one.
+    # For each port of the Service, the place that clients should use: at the substitute port if there is one.
     advertised: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # The places at which the proxy listens. A Service's own port can be advertised and yet be missing here,
     # because the proxy leaves it to a pod of this machine that uses it or may need it.
@@ -136,8 +136,8 @@ class LoopbackAddresses:
                 # web server on this machine could ever bind 0.0.0.0:443.
                 assignment.ceded[name] = "the machine's web server may need it"
             elif pod_hosts:
-                # The Service's own pods use the port. A pod that listens at 0.0.0.0 also answers at the
-                # Service's loopback address, without the proxy.
+                # The Service's own pods use the port, so it does not count as ceded to another program. A pod
+                # that listens at 0.0.0.0 also answers at the Service's loopback address, without the proxy.
                 assignment.ceded.pop(name, None)
             elif error == errno.EADDRINUSE:
                 assignment.ceded[name] = "another program listens on it at every address"

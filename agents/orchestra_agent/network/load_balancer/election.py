@@ -25,19 +25,19 @@ from orchestra.base.records import dataclass
 from orchestra_agent.network.load_balancer.blocks import Blocks, add, difference, intersection
 
 INTERVAL_MS: Final = 200
-# A holder is dead when three advertisements in a row are missing.
+# A holder counts as dead, and its claims expire, when three advertisements in a row are missing.
 DEAD_MS: Final = 3 * INTERVAL_MS + 50
 # Each candidate waits for its own *skew*, a time up to this, so that most of them hear the fastest one before
 # they act.
 SKEW_MS: Final = 50
-# A neighbour may miss an announcement, so it is repeated this long after the first one.
+# A neighbour may miss an announcement, so it is repeated at each of these times after the first one.
 _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)
 # Announcements are also repeated at this interval. During a partition, another holder may have overwritten
 # the neighbours' ARP caches and then gone away.
 _REFRESH_MS: Final = 10_000
-# When a partition heals, two holders meet, and the one with the longer silence has to yield. But the first
-# packet that it receives would reset its silence to 0. So once a silence has reached _DEAF_SILENCE, the agent
-# advertises no lower value for this long.
+# When a partition heals, an address has two holders. The one with the longer silence was cut off, and has to
+# yield. But the first packet that it receives would reset its silence to 0. So once a silence has reached
+# _DEAF_SILENCE, the agent advertises no lower value for this long.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
 # A holder counts as deaf once its silence is at least _DEAF_SILENCE intervals, and it has had _DEAF_MISSES
@@ -181,7 +181,7 @@ class Election:
             self._announce(prefix, (before | bits) & self.held.get(prefix, 0))
             if bits != before or is_deaf or bits & self._advertised.get(prefix, 0):
                 self._step_at = self._now
-            # Answer a new conflicting claim at once, so that the sender yields.
+            # If the sender has newly claimed an address that this agent keeps, advertise now, so it yields.
             if bits & ~before & self.held.get(prefix, 0):
                 self._advertise_at = self._now
 

@@ -7,10 +7,11 @@
 A `RestRoute` is a resource or a subresource, with a `name` such as `pods` or `pods/log`. Its other fields:
 
 - `handlers` maps each verb to its handler. A handler under the key ANY_VERB handles all verbs.
-- `message` returns the protobuf class of the bodies. It is None if there is no such class, as for `exec`.
-- `type` has the apiVersion, kind and protobuf class of the bodies, if they are API objects.
+- `kind` is the kind of the request and response bodies.
+- `message` returns the protobuf class of that kind. It is None if no object is sent, as for `exec`.
+- `type` has the apiVersion, name and protobuf class of that kind.
 - `kind_api_version` is set if that apiVersion differs from the path's, as for a Scale.
-- `resource` describes the stored kind behind the route. It is None if there is none, as for a TokenReview.
+- `resource` describes the stored objects that the route reads and writes, if any. A TokenReview has none.
 - `is_custom` is true if a CustomResourceDefinition defines the resource.
 - `is_stream` is true if the requests are long-running.
 - `allows_path_suffix` is true if the path may go on after the subresource, as in `pods/NAME/proxy/a.html`.
@@ -91,7 +92,7 @@ class _Verb(NamedTuple):
     action: str
     # The first word of the operation's ID.
     id_prefix: str
-    # A format string, which gets the name of the route.
+    # The operation's description, with `{}` in place of the route's name.
     description: str
     # The names of its query parameters.
     parameters: tuple[str, ...] = ()

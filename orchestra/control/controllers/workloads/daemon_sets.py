@@ -67,7 +67,7 @@ class DaemonSetReconciler:
         )
         # Manages the ControllerRevisions.
         self._history = RevisionHistory(context, DAEMON_SET, self.queue, self._writes)
-        # Creates and deletes pods. Its own back-off is disabled, because a rollout has a back-off per node.
+        # Creates and deletes pods. It gets no `backoff`, because each rollout keeps a back-off per node.
         self._control = PodControl(
             context, self._dependents, self._writes, backoff=None, recorder=self._recorder
         )
@@ -182,7 +182,7 @@ class DaemonSetReconciler:
         await self._history.truncate(owner, history, rollout.revisions)
         # The next time at which a plan changes without any event, as when a back-off ends; or None.
         due_ns = rollout.next_change_ns()
-        # The cooldown, a pause before the next reconcile, grows with the number of nodes.
+        # The cooldown, a pause before the next reconcile, grows with the number of nodes (`len(rollout)`).
         return requeue_at(due_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns_for(len(rollout)))
 
     def _rollout_for(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
@@ -213,7 +213,7 @@ class DaemonSetReconciler:
         error = (await self._control.apply(owner, actions)).error
         failure = None
         if error is not None and not is_namespace_terminating(error):
-            # Unlike Kubernetes, Orchestra reports this in the DaemonSet's status, as for a ReplicaSet.
+            # Unlike Kubernetes, Orchestra reports the error in the DaemonSet's status, as for a ReplicaSet.
             failure = ReplicaFailure("FailedCreate" if actions.create else "FailedDelete", str(error))
         status = rollout.status(owner.status, failure, self._clock.wall_ns())
         if status != owner.status:

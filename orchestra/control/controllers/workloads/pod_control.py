@@ -49,9 +49,9 @@ class PodChanges:
 class PodControl:
     """Performs the pod actions of the workloads of one kind.
 
-    `backoff` delays the replacement of pods that end soon after their creation. This class tells it which
-    pods the controller deletes, so that it does not take those for failures. It is None for Jobs and
-    DaemonSets, whose controllers have their own back-off.
+    `backoff` delays the replacement of pods that end soon after their creation. Pods that the controller
+    itself deletes must cause no such delay, so this class reports them to `backoff`. For Jobs and DaemonSets,
+    `backoff` is None, because their controllers have their own back-off.
 
     Source: Kubernetes' pkg/controller/controller_utils.go (RealPodControl).
     """
@@ -164,7 +164,8 @@ class PodControl:
     async def _reset_ready(self, owner: WorkloadObject, pod: core.Pod) -> None:
         """Resets the time of a pod's Ready condition to the present, if it is in the future.
 
-        That happens when the control plane server that wrote the condition had a clock that was ahead.
+        That happens when the control plane server that wrote the condition had a clock that was ahead. The
+        pod would then take longer than minReadySeconds to become available.
         """
         now_ns = self._clock.wall_ns()
 

@@ -3,9 +3,10 @@
 As in Go, a "clause" is a placeholder such as `%.2f`, and its "verb" is the final letter. A value's "kind" is
 the name of its CEL type, such as "int" or "list".
 
-`run` is the state of one evaluation, which has a limited budget of "work" units. `run.charge_work(units)`
-spends units directly, and `run.charge_string(characters)` spends those for creating a string of that length.
-Both raise an exception when the budget is exceeded.
+`run` is the state of one evaluation. Besides Kubernetes' limit on CEL cost, it has Orchestra's own limit on
+"work", which covers time and memory that the cost leaves out. `run.charge_work(units)` spends work directly,
+and `run.charge_string(characters)` spends the work of creating a string of that length. Both raise an
+exception when the limit is exceeded.
 """
 
 import math
@@ -34,7 +35,8 @@ _HEX: Final = (
     (*_INTEGERS, "string", "bytes"),
     "only integers, byte buffers, and strings can be formatted as hex",
 )
-# For each verb: the kinds of values that it accepts, and its error message for other kinds.
+# For each verb: the kinds of values that it accepts, and its error message for other kinds. The only strings
+# that `%f` and `%e` accept are "NaN", "Infinity" and "-Infinity".
 _VERBS: Final = {
     "s": (
         (*_SCALARS, "list", "map", "type", "null_type"),

@@ -1,10 +1,9 @@
 """Validates the schemas of a CustomResourceDefinition when it is written.
 
-The validation of the definition calls `check_schemas`, which runs three stages for each version.
-`structure.py` checks that the schema is structural, `defaults.py` checks its default values, and `costs.py`
-compiles its CEL rules and checks their estimated cost. `compile_node` turns a schema into a tree of
-`SchemaNode`s. The work is limited by a budget of "steps", each of which is about a microsecond of CPU time
-(see `work_limit.py`).
+The entry point is `check_schemas`, which runs three stages for each version of the definition. `structure.py`
+checks that the schema is structural, `defaults.py` checks its default values, and `costs.py` compiles its CEL
+rules and checks their estimated cost. `compile_node` turns a schema into a tree of `SchemaNode`s. The work is
+limited by a budget of "steps", each of which is about a microsecond of CPU time (see `work_limit.py`).
 """
 
 import re
@@ -26,8 +25,7 @@ from orchestra.pb import apiextensions
 
 Version: TypeAlias = apiextensions.CustomResourceDefinitionVersion
 
-# The budget for all schemas of one definition. The largest definitions in well-known Helm charts use 5% of
-# it.
+# The budget for all schemas of one definition. The largest ones in well-known Helm charts use 5% of it.
 STEPS_MAX: Final = 4_000_000
 _SELECTABLE_MAX: Final = 8
 _FORMATS_REPORTED_MAX: Final = 20
@@ -61,9 +59,9 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             if is_structural:
                 root = compile_node(props)
                 roots.append(root)
-                # The CLI also runs this code, to check a manifest before sending it. There, `errors.compiles`
-                # is false, which means that CEL rules are not to be compiled, and the packages for CEL and
-                # RE2 may be missing. The server runs the checks that are skipped for these reasons.
+                # The CLI also runs this code, to check a manifest before sending it. It skips compiling CEL
+                # rules (`errors.compiles` is false), and may lack the packages for CEL and RE2. The server
+                # later runs the checks that the CLI has skipped.
                 has_cel_rules = root.has_rules
                 if not has_cel_rules or (errors.compiles and is_installed("cel_expr_python")):
                     _check_defaults_and_rules(errors, root, schema_path, budget)

@@ -2,10 +2,12 @@
 
     lock  identity.json  wal/<number of the file's first record>.wal …  snapshots/<Raft index>.snapshot …
 
-The identity file has the cluster's id and the member's id and name. It is written last, so a directory whose
-creation was interrupted is created again. The "machine", the key-value state machine, is restored from the
-newest snapshot, which also has the applied index. Later entries are in the "journal", Raft's log in `wal/`.
-They are applied once they are known to be committed.
+The identity file has the cluster's id and the member's id and name. It is written last when a directory is
+created. So an interrupted creation leaves no identity file, and the next start repeats the creation.
+
+The "machine", the key-value state machine, is restored from the newest snapshot, which also has the applied
+index. Later entries are in the "journal", Raft's log in `wal/`. They are applied once they are known to be
+committed.
 
 A snapshot file has a header and the machine's data in chunks. The header is the "mark": the index and term of
 the last entry that the snapshot includes, and the members at that point.
@@ -66,7 +68,7 @@ class DataDirectory:
     identity: MemberIdentity
     journal: Journal
     snapshots: Snapshots
-    # The machine that was restored when the directory was opened. `install` replaces it.
+    # The machine that was restored when the directory was opened, or later from a snapshot of the leader.
     machine: KvStateMachine
     # The mark of the newest snapshot. Without a snapshot it has index 0 and the initial members.
     mark: SnapshotMark
@@ -168,7 +170,7 @@ class DataDirectory:
         size = _commit_or_abort(writer)
         self.mark = mark
         self.snapshot_bytes = size
-        # The log after the previous snapshot is kept, in case the new snapshot turns out to be damaged.
+        # If the new snapshot turns out to be damaged, the member needs the previous one and the log after it.
         previous_snapshot_index = self.snapshots.prune()
         return self.journal.drop_through(previous_snapshot_index)
 

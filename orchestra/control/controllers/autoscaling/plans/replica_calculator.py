@@ -52,7 +52,7 @@ _INITIAL_READINESS_NS: Final = 30 * NS_PER_SECOND
 # For this long after a pod has become ready, its CPU usage may still be due to its start-up.
 _YOUNG_NS: Final = 60 * NS_PER_SECOND
 # A node is "lost" when its agent has disconnected, and its pods are then marked unready. They may in fact
-# still be serving, until they are evicted. By default that happens after this time.
+# still handle requests, until they are evicted. By default that happens after this time.
 _LOST_NODE_SERVING_NS: Final = 300 * NS_PER_SECOND
 # The time that traffic takes to reach a pod that has become ready.
 _TRAFFIC_SHIFT_NS: Final = NS_PER_SECOND
@@ -79,8 +79,8 @@ class Proposal:
 
     replicas: int
     # The replicas that would be needed if the pods with brief measurements were idle; at most `replicas`.
-    # The autoscaler's scale-up policies count from recent values of this, so that repeated CPU spikes do not
-    # each add replicas.
+    # For a spike, the scale-up policies (such as "add 4 pods") are applied to the recent maximum of this
+    # number instead of the current replicas, so that repeated CPU spikes do not each add replicas.
     sustained: int
     # A lower limit for a scale-down. It keeps replicas for the pods whose load may not have been measured.
     floor: int
@@ -106,7 +106,7 @@ class _PerPodTarget(NamedTuple):
 
     # Returns the ratio for the values of some pods, which are keyed by pod name.
     ratio: Callable[[Mapping[str, int]], float]
-    # Takes the name of a pod without a measurement. Returns the value to assume for it if the ratio is <= 1.
+    # Given the name of a pod without a measurement, returns the value to assume for it in a scale-down.
     assumed: Callable[[str], int]
     # Returns the metric's value for the autoscaler's status.
     status: Callable[[Mapping[str, int]], v2.MetricValueStatus]
@@ -201,7 +201,7 @@ def _propose_from_total(
         ratio = total / _milli(target.value)
         if not observed.pods and not _is_tolerated(observed, ratio):
             raise NoMeasurements(f"unable to calculate ready pods: {_NO_PODS}")
-        # Use the pods that were serving at the time of the reading, not the current ones. Otherwise a single
+        # Count the pods that were serving at the time of the reading, not the current ones. Otherwise one
         # reading with the ratio 2 would double the replicas at every decision, until the next reading.
         pods_at_reading = history.serving_at(reading.asked_ns)
         replicas = _unless_tolerated(observed, ratio, math.ceil(ratio * pods_at_reading))
@@ -345,7 +345,7 @@ def _is_warming_up(observed: AutoscalerObserved, pod: core.Pod, sample: _Sample)
 
 
 def _latecomers(serving_since: Mapping[str, int], samples: Mapping[str, _Sample]) -> list[str]:
-    """Returns the names of the latecomers. `serving_since` has the time since when each pod is serving."""
+    """Returns the names of the latecomers. `serving_since` maps a pod's name to when it began to serve."""
     late = []
     # The earliest start of a measurement among the pods that the loop has found not to be latecomers.
     began_ns = math.inf
@@ -372,7 +372,7 @@ def _propose_from_pods(
     """Returns the proposal of a metric that has a value for each pod.
 
     `resource` is "cpu" or "memory", or "" for a metric from an adapter. `has_unmeasured_pod` means that a pod
-    that may be serving has no measurement, which forbids any scale-down.
+    that may be handling requests has no measurement, which forbids any scale-down.
     """
     if not observed.pods:
         raise NoMeasurements(_NO_PODS)
