@@ -6,9 +6,9 @@ are frozen with `gc.freeze()`, and no later collection visits them.
 
 Reference counting still frees a frozen object, but not a cycle of frozen objects. To bound that leak, one
 full pass over the heap runs when the heap stays 50% larger than expected from the number of network
-connections, asyncio tasks and keys in the master's key-value store. A large heap has to triple first, because
-its full pass takes seconds and costs a Raft leader its leadership. A process whose old objects form no
-garbage cycles never needs a full pass.
+connections, asyncio tasks and keys in the master's key-value store. For a large heap, the limit is three
+times the expected size, because its full pass takes seconds and costs a Raft leader its leadership. A process
+whose old objects form no garbage cycles never needs a full pass.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class CycleCollector:
 
     def __init__(self) -> None:
         # Returns how many data items the process holds. A master replaces this function with one that counts
-        # the keys of its store and the entries of the store's history.
+        # the current keys of its store, and the past changes that the store keeps in memory.
         self.count_records: Callable[[], int] = lambda: 0
         self.full_passes = 0
         self._loop = asyncio.get_running_loop()
@@ -94,7 +94,7 @@ class CycleCollector:
             self._cpu_time_at_last_step = time.process_time()
 
     def step(self) -> None:
-        """Collects young objects, freezes old ones if they are many, and sometimes looks for a leak."""
+        """Collects young objects, and freezes old ones if they are many. Every few calls, checks the heap."""
         gc.collect(1)
         if _count_old() > _OLD_OBJECTS_MAX:
             gc.collect(2)

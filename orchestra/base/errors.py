@@ -72,8 +72,8 @@ class ApiError(OrchestraError):
     """
 
     reason: ClassVar[str] = "InternalError"
-    # Whether an admission webhook or an admission policy caused the error. Controllers may retry such a write
-    # unchanged, because the webhook may recover or the policy may be edited.
+    # Whether an admission webhook or an admission policy caused the error. The same write may succeed later,
+    # once the webhook has recovered or the policy has been edited.
     is_from_review = False
     # For an error of an admission webhook: ready-made fields of a Kubernetes Status, such as `message` and
     # `code`. The REST API then responds with these, instead of deriving them from the other attributes.

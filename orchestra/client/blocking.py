@@ -37,6 +37,7 @@ class Page(NamedTuple, Generic[ObjectT_co]):
     """A list result, with those fields of `Client.list`'s result that the command line uses."""
 
     items: Sequence[ObjectT_co]
+    # The list's resourceVersion.
     revision: int
 
 

@@ -52,7 +52,7 @@ class Sender:
         self._held_bytes = 0
         # What the application has to learn, from both receiving and sending. Each event is a tuple: its type,
         # the stream, a detail such as RESET's error code, and whether the peer has finished sending. WRITABLE
-        # means that the stream's queue has been sent. It occurs only if `is_writer_waiting` was set.
+        # means that the stream's queue, for which `send_data` had returned False, has now been sent.
         self.events: list[Event] = []
         # Encoded frames, and pieces of them, that `take_output()` has not returned yet.
         self.output: list[bytes | memoryview] = []
@@ -171,6 +171,7 @@ class Sender:
 
     def consumed(self, stream: Http2Stream, size: int) -> None:
         """Records that the application has read `size` bytes. Sends a WINDOW_UPDATE after half a window."""
+        # `consumed_bytes` counts the bytes read since the stream's last WINDOW_UPDATE.
         stream.consumed_bytes += size
         if stream.consumed_bytes > self._limits.stream_window_bytes >> 1 and not stream.remote_ended:
             self.output.append(frames.window_update(stream.id, stream.consumed_bytes))
@@ -264,7 +265,7 @@ class Sender:
         return self._send_later(stream, data, END_STREAM if end else 0)
 
     def respond(self, stream: Http2Stream, head: bytes, data: bytes, trailers: bytes) -> None:
-        """Sends a whole response. This is a faster form of `send_headers`, `send_data` and `send_headers`."""
+        """Sends a whole response: a faster `send_headers(head)`, `send_data` and `send_headers(trailers)`."""
         size = len(data)
         id = stream.id
         pack = HEADER.pack
@@ -298,7 +299,7 @@ class Sender:
             return True
         if not data:
             if stream.pending:
-                # Empty data adds only its flags (END_STREAM or none), so put them on the last queued frame.
+                # There is no data to queue, so put the flags (END_STREAM or 0) on the last queued frame.
                 last = stream.pending[-1][0]
                 stream.pending[-1] = (last, flags)
                 return False
@@ -404,7 +405,7 @@ class Sender:
             stream.reset_after = code
 
     def forget(self, stream: Http2Stream) -> None:
-        """Closes a stream that either side has reset, without sending anything."""
+        """Marks a reset stream as ended on both sides, drops its queue, and removes it. Sends nothing."""
         stream.pending = None
         stream.local_ended = stream.remote_ended = True
         # A negative window makes the fast paths of `send_data` and `respond` reject even empty data.

@@ -67,7 +67,7 @@ def decode_request(message: type[M], encoded: bytes) -> M:
 
 
 def check_size(encoded: bytes) -> None:
-    """Raises EtcdError if an encoded write is larger than etcd's limit."""
+    """Raises EtcdError if the bytes of a write request exceed etcd's request limit."""
     if len(encoded) > MAX_COMMAND_BYTES:
         raise EtcdError(REQUEST_TOO_LARGE)
 
@@ -121,7 +121,10 @@ def delete_of(request: pb.DeleteRangeRequest) -> DeleteRange:
 def txn_of(
     request: pb.TxnRequest, compact_revision: int = NEVER_COMPACTED, operations_max: int = MAX_OPERATIONS
 ) -> Txn:
-    """Validates a TxnRequest and converts it to the store's Txn. Raises: EtcdError."""
+    """Validates a TxnRequest and converts it to the store's Txn. Raises: EtcdError.
+
+    `compact_revision` is the revision of the store's last compaction.
+    """
     longest = max(len(request.compare), len(request.success), len(request.failure))
     if longest > operations_max:
         raise EtcdError(TOO_MANY_OPS)

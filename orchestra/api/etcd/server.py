@@ -58,9 +58,10 @@ class EtcdServer:
     ) -> None:
         """Sets up the services.
 
-        `backend` is this master's replica of the store. `progress_seconds` is the interval of watches'
-        progress notifications. `access` is a pair: the `Gate`, which authenticates and authorizes callers,
-        and the store of Kubernetes objects. If `access` is None, every caller is let in.
+        `backend` is this master's replica of the store. `keepalive` says when to ping a client, and how long
+        to wait for its answer. `progress_seconds` is the interval of watches' progress notifications.
+        `access` is a pair: the `Gate`, which authenticates and authorizes callers, and the `ObjectStore`,
+        which performs writes of Kubernetes objects. If `access` is None, every caller is let in.
         """
         gate = access[0] if access else None
         rng = rng or random.Random()
@@ -69,7 +70,7 @@ class EtcdServer:
         # Wraps each handler, to convert its exceptions to etcd's status codes and to track its open streams.
         self._methods = MethodFactory(backend)
         self._leader_watch_task: asyncio.Task[None] | None = None
-        # `requests.py` in this package enforces etcd's size limits for requests. Responses have none (-1).
+        # -1 means no size limit for responses. `requests.py` in this package limits the size of requests.
         self._server = RpcServer(
             keepalive=keepalive,
             response_bytes_max=-1,

@@ -24,7 +24,7 @@ _READ_BYTES_MAX = BYTES_MAX + 1
 
 @dataclass(frozen=True, slots=True)
 class LoadedManifests:
-    """The objects of all files, and a formatted line for each error and each warning."""
+    """The objects of all files, and a formatted line for each error (`problems`) and each warning."""
 
     objects: list[ApiObject]
     problems: list[str]
@@ -48,7 +48,6 @@ def expand_paths(names: Sequence[str], recursive: bool = False) -> Iterator[str]
             yield name
         elif path.is_dir():
             found = sorted(path.rglob("*") if recursive else path.iterdir())
-            # Extensions may be in capitals.
             files = [file for file in found if file.suffix.lower() in _EXTENSIONS and not file.is_dir()]
             for file in files:
                 if not file.exists():
@@ -153,7 +152,7 @@ def set_namespaces(objects: Sequence[ApiObject], namespace: str, is_from_flag: b
 
 
 def namespaces_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
-    """Sorts objects for creation: namespaces first, then the CRDs of the custom objects among them."""
+    """Sorts for creation: namespaces, then the CRDs of the custom objects in the list, then the rest."""
     # A custom kind's `resource` is PLURAL.GROUP, which is also the name of its CRD.
     used = {kind_of(obj).resource for obj in objects if not kind_of(obj).is_built_in}
 

@@ -105,7 +105,7 @@ async def _load(session: Session) -> int:
 
 SAVE_COMMAND = Command(
     name="image save",
-    summary="Write images from the masters' registry or any other registry to a file. It needs no cluster.",
+    summary="Write images from any registry to a file. Only those in the masters' registry need a cluster.",
     usage="NAME... -o FILE [options]",
     flags=(
         Flag("output", "The archive to write.", short="o"),

@@ -71,9 +71,9 @@ class ImageTree(NamedTuple):
         return list(found.values())
 
     def with_target(self, target: NodeTarget | None) -> "ImageTree":
-        """Returns the image with a descriptor that requires `target`.
+        """Returns the image with a descriptor that states `target` as its requirements.
 
-        The descriptor's annotations name the required Python and C library.
+        The descriptor gets the target's platform, and annotations that name its Python and C library.
         """
         platform = target.platform if target else None
         annotations = target.to_labels() if target else {}
@@ -88,8 +88,8 @@ class ImageTree(NamedTuple):
         if not self.images:
             return self
         index = Index(media_type="", manifests=tuple(each.descriptor for each in self.images))
-        # `node.kernel` is the kernel's platform, which can be 64-bit where `node.platform` is 32-bit.
-        # `choose` returns the best entry for it, and skips those whose Python or C library `node` lacks.
+        # `node.kernel` is the platform of the node's kernel, which may be amd64 although the node's programs
+        # are 386. `choose` also skips the images that need a Python or a C library that the node lacks.
         entry = index.choose(platform=node.kernel, node=node)
         return next(each for each in self.images if each.descriptor == entry).image_for_node(node)
 

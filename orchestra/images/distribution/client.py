@@ -2,8 +2,8 @@
 
 Node agents pull images with it, and the command line pushes them. A registry may have several equivalent
 endpoints: Orchestra's built-in registry has one on each master (control plane server), and those are marked
-`in_cluster`. An endpoint `has_fallback` if the client can try another one when it fails. A `RegistrySession`
-handles HTTP with one endpoint.
+`in_cluster`. An endpoint `has_fallback` if another server can be tried when it fails: another master, or the
+next source that the caller tries after a mirror. A `RegistrySession` handles HTTP with one endpoint.
 
 A "scope" is the access for which a request needs a bearer token, such as `repository:web:pull`.
 """
@@ -103,6 +103,7 @@ class RegistryClient:
 
         data, content_type = await self._with_failover(get)
         parsed = parse_manifest(data, content_type)
+        # `like` makes `digest_of` use the hash algorithm of that digest.
         if is_digest(version) and digest_of(data, like=version) != version:
             raise FormatError(f"the manifest does not match its digest {version}")
         return FetchedManifest(version if is_digest(version) else digest_of(data), data, parsed)
@@ -125,8 +126,8 @@ class RegistryClient:
     ) -> tuple[str, Manifest]:
         """Returns the digest of a version, which may be that of an index, and the manifest for a platform.
 
-        `orchestra push` can build an image that contains only an application and uses the node's Python. Such
-        an image is chosen only if it fits the node's Python and C library, which `node` describes.
+        `orchestra push` can build an image that has no Python of its own, and runs with the one installed on
+        the node. Such an image is chosen only if it fits the Python and C library that `node` describes.
         """
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
@@ -214,6 +215,7 @@ class RegistryClient:
         async def upload(session: RegistrySession) -> None:
             scope = _push_scope(repository)
             start = session.url(f"{repository}/blobs/uploads/")
+            # `is_last` is as in `__init__`: server errors are retried only if there is no other server.
             retries = Retries(is_last=not session.endpoint.has_fallback)
             while True:
                 async with session.request("POST", start, scope) as response:

@@ -28,7 +28,7 @@ _FETCHES_MAX: Final = 8
 
 
 class RegistryMasters(Protocol):
-    """The addresses of the cluster's masters, and how many of them should have a copy of each piece."""
+    """The masters' addresses, and how many masters run the registry. Each should store every piece."""
 
     def addresses(self) -> tuple[str, ...]: ...
 
@@ -40,7 +40,7 @@ class ReplicatedPieces:
 
     def __init__(self, disk: RegistryDisk, masters: RegistryMasters, keys: MasterKeys) -> None:
         self.disk = disk
-        # This master's name. `keys` also has the TLS settings for calling the other masters.
+        # This master's name. `keys` has its credentials, including the TLS settings to call other masters.
         self.master = keys.name
         self._masters = masters
         self._keys = keys

@@ -1,8 +1,8 @@
 """Records the last scheduled backup in the store, so that the next leader continues the schedule.
 
-The leader is the one master (control plane server) that takes the backups at the moment. The store is the
-cluster's key-value store, with etcd's API (`Range`, `Put`, `Txn`). `guards` are the comparisons of a
-transaction that make a write fail once this master no longer leads.
+The masters (control plane servers) elect one leader, which runs the controllers and takes the backups. The
+store is the cluster's key-value store, with etcd's API (`Range`, `Put`, `Txn`). `guards` are the comparisons
+of a transaction that make a write fail once this master no longer leads.
 
 `scheduled.py` reads and writes the record. A series is the set of backups of one cluster. Its random name is
 part of each file name, so that a cluster deletes only its own old backups.
@@ -38,8 +38,8 @@ class BackupProgress:
     # The Unix time and the size in bytes of the last successful backup, or 0 before the first.
     taken: int = 0
     size: int = 0
-    # The version of the cluster's encryption and signing keys at that backup, or 0. When the version changes,
-    # an Event tells the user to save the new keys, which a restore needs.
+    # A number that changes whenever the cluster's encryption or signing keys do: its value at that backup, or
+    # 0. If it differs at the next backup, an Event tells the user to save the keys, which a restore needs.
     keyring_version: int = 0
 
 

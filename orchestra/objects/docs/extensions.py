@@ -5,7 +5,7 @@
 The "masters" are Orchestra's control plane servers.
 """
 
-DEFINITION_DOCS = {
+CRD_DOCS = {
     "CustomResourceDefinition": {
         "": "Adds a custom kind to the API. Its name must be PLURAL.GROUP.",
     },

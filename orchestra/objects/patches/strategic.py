@@ -1,9 +1,9 @@
 """Strategic merge patch, which merges lists item by item where a field has a merge key.
 
 It serves PATCH requests and `orchestra apply`. The results are the same as kube-apiserver's, including the
-order of list items. As there, if the patch sets a field that the target lacks, the directives in the new
-value are not executed. An object in it that has the key `$patch` is dropped, and other directives, such as
-`$retainKeys`, stay in the result as if they were fields.
+order of list items. As there, if the patch sets a field that the target lacks, the directives in the field's
+value are not executed. Any object in that value that has the key `$patch` is dropped, and other directives,
+such as `$retainKeys`, stay in the result as if they were fields.
 
 A `Schema` describes a message type, and has a `Field` for each of its fields. A field's merge rules are
 `merge_key` (the key that identifies the items of a list), `merge_set` (a list of scalars is merged as a set)
@@ -113,8 +113,8 @@ def _merge_list(
 ) -> tuple[list[Any], list[Any]]:
     """Returns the merged list, and the list to pass to `_in_order` as `original` for a `$setElementOrder`.
 
-    The second result is `current` with the changes that Kubernetes' merge makes to it in place. It decides
-    the positions of the items that the directive does not name.
+    The second result decides the positions of the items that the directive does not name. It can differ from
+    `current`, because Kubernetes' Go code overwrites that list while it merges; see `_merge_items`.
     """
     if field is None or not (field.merge_key or field.merge_set):
         return patch, current
@@ -302,7 +302,10 @@ def _as_new_value(value: Any) -> Any:
 
 
 def copy_for_patch(value: Any) -> Any:
-    """Copies a value without nulls and directives, which would act as instructions if put into a patch."""
+    """Copies a value so that a patch can set it: leaves out null fields and patch directives.
+
+    In a patch, they would act as instructions instead of as data. `diff.py` uses this to build patches.
+    """
     if isinstance(value, dict):
         if value.get(PATCH) == "delete":
             return {}

@@ -17,7 +17,7 @@ from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.defaults import set_if_empty
 from orchestra.objects.definition_status import CLEANUP_FINALIZER, DELETION_PENDING, set_condition
-from orchestra.objects.docs.extensions import DEFINITION_DOCS
+from orchestra.objects.docs.extensions import CRD_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.tree import DOCUMENT_VALUES_MAX
 from orchestra.objects.times import format_time, ns_of
@@ -59,7 +59,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
     # large, so this is the most that the parser accepts. The default of other kinds is a tenth of it.
     values_max = DOCUMENT_VALUES_MAX
     columns = ("NAME", "CREATED AT")
-    docs = DEFINITION_DOCS
+    docs = CRD_DOCS
 
     def set_defaults(self, obj: Definition) -> None:
         spec = obj.spec

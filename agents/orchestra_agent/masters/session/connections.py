@@ -5,9 +5,9 @@ the one that runs the controllers. A session is the agent's long-lived gRPC stre
 `master_session.py` runs it on these connections. If the agent cannot reach the leader, another master relays
 the session.
 
-If a session ends and no new one follows within moments, the leader treats the node as down. So when a master
-goes "silent" (stops answering pings), the agent connects to another one without waiting for the longer
-keep-alive timeout. The old connection is "retired": it stays open until the leader accepts the new session.
+When a master goes "silent" (stops answering pings), the agent connects to another one without waiting for the
+longer keep-alive timeout. The old connection is "retired": it stays open until the leader accepts the new
+session. That is because the leader treats a node as down if its session ends and no new one follows soon.
 """
 
 import asyncio
@@ -91,8 +91,8 @@ class MasterConnection:
 class MasterDialer:
     """Opens a connection for each session, and finds a replacement when the current one is silent or relayed.
 
-    masters: knows the masters' addresses, their order of preference and the timeouts. Its methods
-        `on_connected` and `on_switch` record which master the agent now uses.
+    masters: knows the masters' addresses, the order in which to try them, and the timeouts for connecting.
+        Its methods `on_connected` and `on_switch` record which master the agent now uses.
     wait_until_silent: detects a silent master early. With None, only the keep-alive detects it.
     has_streams: returns whether the session's connection carries logs, exec or similar streams. Switching to
         another connection would end them.
@@ -190,8 +190,9 @@ class MasterDialer:
 
         current: the address of the master that the session is connected to.
         leader: the address of the leader if `current` only relays the session, otherwise "".
-        report: is called after each round of attempts that `probe_all_masters` has requested (with True), and
-            after any other round that has changed the set of unreachable masters (with False).
+        report: tells the caller to report the unreachable masters. It is called with True after a round of
+            attempts that `probe_all_masters` has requested, and with False after any other round that has
+            changed the set of those masters.
         """
         masters = self._masters
         while True:

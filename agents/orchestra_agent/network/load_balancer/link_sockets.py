@@ -77,8 +77,8 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in advertisements.encode_advertisement(advertisement):
             self.send(arp_ndp.Frame(advertisements.ETHER_TYPE, arp_ndp.BROADCAST, payload))
-            # An agent that holds no address advertises only to give a holder on another machine a frame to
-            # receive, as a test. It then sends the placeholder PING_BLOCKS, of which siblings need no copy.
+            # An agent that holds no address sends the placeholder PING_BLOCKS, only to test whether a
+            # holder's interface still receives frames. A copy over loopback would not test that.
             lists_addresses = advertisement.blocks != PING_BLOCKS
             if lists_addresses:
                 self.send(
@@ -87,7 +87,7 @@ class LinkSockets:
                 )
 
     def send(self, frame: arp_ndp.Frame, device: str = "") -> None:
-        """Sends a frame, which may get lost."""
+        """Sends a frame on the interface `device`, by default this link. The frame may get lost."""
         try:
             # The address is (interface, protocol, packet type, hardware type, MAC). Sending ignores the 0s.
             self._peers.sendto(

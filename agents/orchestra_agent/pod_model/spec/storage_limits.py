@@ -22,6 +22,7 @@ def volume_limits(pod: core.Pod) -> dict[str, int]:
     limits = {}
     for volume in pod.spec.volumes:
         empty_dir = volume.volumeSource.emptyDir
+        # In protobuf, a Quantity keeps its text, such as "1Gi", in the field `string`.
         if (
             volume.volumeSource.HasField("emptyDir")
             and empty_dir.medium != "Memory"

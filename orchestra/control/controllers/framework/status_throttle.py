@@ -2,8 +2,9 @@
 
 When hundreds of nodes are lost, thousands of workloads each lose a few pods. Writing every intermediate
 status of each workload would take several times as long as replacing the pods. A period with that many pod
-changes is a *burst*. During one, the ReplicaSet and endpoint controllers ask `StatusThrottle` before a write
-that can wait. A *key* identifies the object that a controller reconciles, as in its work queue.
+changes is a *burst*. During one, the controllers of ReplicaSets, EndpointSlices and Endpoints ask
+`StatusThrottle` before a write that can wait. A *key* identifies the object that a controller reconciles, as
+in its work queue.
 """
 
 import asyncio

@@ -49,7 +49,7 @@ from orchestra.store.change_detection import NO_PART
 
 
 class StatefulSetReconciler:
-    """Keeps the pods, claims and revisions of every StatefulSet."""
+    """Creates and deletes the pods, claims and ControllerRevisions of every StatefulSet."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
@@ -71,6 +71,7 @@ class StatefulSetReconciler:
         # `parts` selects the parts of a pod whose changes call the handler. With NO_PART, only the addition
         # or removal of a pod does.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
+        # `PodBackoff` reads this cache, to report why a pod has ended.
         nodes = context.informers.of(NODE)
         self.informers = (self._sets, self._pods, self._history.cache, nodes, *self._claims.informers)
 
@@ -100,8 +101,8 @@ class StatefulSetReconciler:
         plan = stateful_sets.plan(observed, self._clock.wall_ns())
         actions, name_conflict = self._without_blocked_pods(owner, plan.actions)
         # With `whenScaled: Delete`, this makes each pod that a scale-down removes the owner of its claims, so
-        # that they are deleted with it. That is postponed for the ordinals in `plan.waiting`: the pods that
-        # OrderedReady holds up behind an unavailable pod.
+        # that they are deleted with it. It skips the ordinals in `plan.waiting`: with OrderedReady, those
+        # pods have to wait for another pod, which is unavailable.
         await self._claims.apply_retention_policy(owner, actions, plan.waiting)
         changes = await self._apply(owner, actions)
         # The status counts the pods as they are after these changes, which the cache does not show yet.
@@ -121,6 +122,7 @@ class StatefulSetReconciler:
         availability_requeue = requeue_at(
             plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_ns_for(len(pods))
         )
+        # The set is also reconciled when the delay of its replacements ends, or its back-off is reset.
         return earliest_requeue(
             availability_requeue, requeue_at(self._backoff.next_change_ns(owner), self._clock.monotonic_ns())
         )
@@ -169,6 +171,7 @@ class StatefulSetReconciler:
         except ApiError as error:
             claim_error = error
         for pod in actions.remove:
+            # `cause_of` needs no node for a Failed or Succeeded pod: it reads the pod's status.
             message = f"Pod {pod.metadata.name} has ended: {backoff.cause_of(pod, node=None)}"
             self._recorder.record(owner, "Warning", "RecreatingFailedPod", message)
         changes = await self._control.apply(owner, replace(actions, create=tuple(create)))

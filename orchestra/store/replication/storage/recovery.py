@@ -30,7 +30,7 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
     hard_state = directory.hard_state
     mark = directory.mark
     entries = directory.entries
-    # A configuration lists the members. During a change, its `all_voters` has the old and the new voters.
+    # A configuration lists the members. During a membership change, `all_voters` has the old and new voters.
     configurations: list[Configuration] = [mark.configuration]
     configurations += [
         decode_configuration(each.data) for each in entries if each.kind is EntryKind.CONFIGURATION

@@ -1,6 +1,7 @@
 """Populates a container's /dev: standard devices such as /dev/null, the usual links, and the node's devices.
 
 A `root` is the directory at which the container's root file system is being assembled, before pivot_root.
+A `dev` is the path of a directory that will be a container's /dev.
 """
 
 from __future__ import annotations
@@ -71,7 +72,10 @@ def mount_message_queues(root: str, *, host_ipc: bool) -> None:
 
 
 def node_devices() -> list[str]:
-    """Returns the paths in the node's /dev, except symlinks and the entries that every container has."""
+    """Returns the paths in the node's /dev that a privileged container gets besides the standard entries.
+
+    Symbolic links are left out.
+    """
     standard_names = {*DEVICES, *_LINKS, *_DIRECTORIES, "console"}
     return [
         entry.path
@@ -81,7 +85,7 @@ def node_devices() -> list[str]:
 
 
 def copy_node_devices(root: str, folder: str = "/dev") -> None:
-    """Adds each of the node's devices that the /dev below `root` lacks. Raises: OSError.
+    """For a privileged container, adds the node's devices that the /dev below `root` lacks. Raises: OSError.
 
     They are created as new device files, so that a change of their owners or modes stays in the container.
     Where that is not permitted, they are bind-mounted.

@@ -5,8 +5,9 @@ connection ends. The spawner, the parent process of all containers, outlives the
 call that reports the difference. The master then waits for a new agent instead of replacing the node's pods.
 
 Unless the master is of an older release, the call is "held open": the master answers only when an agent has
-connected again or `hold_s` seconds have passed. If the machine goes down meanwhile, the master sees the call
-break. The agent encodes the call in advance, as bytes of HTTP/2, because the spawner has no gRPC library.
+connected again, or after a time limit (`DeathNotice.hold_s`). If the machine goes down meanwhile, the master
+sees the call break. The agent encodes the call in advance, as bytes of HTTP/2, because the spawner has no
+gRPC library.
 """
 
 from __future__ import annotations
@@ -52,8 +53,8 @@ _GO_AWAY = 7
 class DeathNotice(Serializable):
     """The call that the spawner makes to a master when the agent has died, and the process that makes it."""
 
-    # At an upgrade, the spawner serializes this object and executes its new version, which restores it. The
-    # class and three attributes have been renamed, and are still serialized under these former names.
+    # At an upgrade, the spawner serializes this object and execs the new spawner program, which restores it.
+    # The class and three attributes have been renamed, and are still serialized under these former names.
     STATE_NAME = "Will"
     STATE_FIELDS: ClassVar = {"call": "words", "hold_s": "stays_s", "sender": "speaker"}
 
