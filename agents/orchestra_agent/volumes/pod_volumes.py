@@ -2,7 +2,8 @@
 
 This runs in the *agent*, the node's daemon (like the kubelet), which gets its objects from the *master*, the
 control plane server. The *spawner* is the process that starts containers, normally in its own mount
-namespace. On a node without Linux namespaces it has none; such a node *cannot mount* volumes.
+namespace. A node without Linux namespaces *cannot mount* volumes: its programs find each volume's directory
+through an environment variable.
 
 The task that runs a pod calls `prepare`, has the spawner mount the `tmpfs_volumes`, and calls `populate`.
 While the pod runs it calls `refresh`, and at the end `close` and `release`.
@@ -73,8 +74,8 @@ class PodVolumes:
     """The volumes of one pod. Call `refresh` after assigning a new version to `pod`.
 
     `node` has properties of the node, such as its name and IP address. `configs` has the ConfigMaps and
-    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` has the parts of
-    the agent that are needed to use persistent volumes.
+    Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` is needed only for
+    persistent volumes.
 
     `spawner_root` is the path prefix through which the agent sees the spawner's mount namespace. It is "" on
     a node that cannot mount; Secrets are then written to disk.
@@ -180,6 +181,7 @@ class PodVolumes:
         return tuple(found)
 
     def _has_secrets(self) -> bool:
+        """Whether a volume has a Secret or a ServiceAccount token in it."""
         return any(is_secret(volume.volumeSource) for volume in self.pod.spec.volumes)
 
     def _in_spawner(self, path: Path) -> Path:
@@ -212,7 +214,7 @@ class PodVolumes:
                 async with self._write_lock:
                     await attempt()
             except NotKnownYet:
-                # The master has not sent a needed object yet. Its arrival sets `_changed`.
+                # The master has not sent a needed object yet. When it arrives, `refresh` is called.
                 await self._changed.wait()
                 continue
             except (VolumeFailure, OSError) as error:
@@ -282,7 +284,7 @@ class PodVolumes:
         """
         root = self._root(volume)
         is_sticky = not volume.volumeSource.HasField("configMap")
-        # The parent keeps the node's other users away from the world-writable directory.
+        # Make the parent private, so that other Unix users of the node cannot reach the volume.
         root.parent.chmod(_OWNER_ONLY)
         provide_empty_dir(core.EmptyDirVolumeSource(), root, fs_group(self.pod), is_sticky=is_sticky)
 
@@ -294,7 +296,7 @@ class PodVolumes:
     def _write(self, volume: core.Volume) -> bool:
         """Writes the files of one volume. Returns whether they have changed."""
         files = contents_of(volume.volumeSource, self._content_inputs())
-        # It is -1 if the pod has no fsGroup, or the agent is not allowed to give files to that group.
+        # `group` is -1 if the pod has no fsGroup, or the agent is not allowed to chown files to that group.
         group = fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
             # Without a tmpfs the Secret is on the node's disk, so only its owner and the fsGroup may read it.

@@ -59,7 +59,7 @@ class ReflectionService:
     def __init__(self, names: Sequence[str]) -> None:
         self._names = sorted(names)
 
-    # The decorator makes the server pass the requests as bytes. One message class then decodes both versions.
+    # With the decorator, the requests arrive as bytes. v1 is encoded like v1alpha, whose classes decode both.
     @with_encoded_requests
     async def ServerReflectionInfo(
         self, requests: AsyncIterator[bytes], context: Context

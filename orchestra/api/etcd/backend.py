@@ -1,7 +1,8 @@
 """The interface through which Orchestra's implementation of etcd's API uses the local Raft member.
 
-By default, Orchestra runs without etcd. Each master (control-plane server) is a member of a Raft group that
-replicates Orchestra's own key-value store. `store.replication.member.Member` implements the interface.
+By default, Orchestra runs without etcd. Each master (control-plane server) is a member of a Raft group, the
+"cluster" in this module, which replicates Orchestra's own key-value store.
+`store.replication.member.Member` implements the interface.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -98,7 +99,7 @@ class Backend(Protocol):
         ...
 
     async def lease_remaining(self, lease: int) -> int:
-        """Returns a lease's remaining seconds, by the leader's clock.
+        """Returns the remaining seconds of the lease with this ID, by the leader's clock.
 
         Raises: LeaseNotFound, StoreUnavailable.
         """

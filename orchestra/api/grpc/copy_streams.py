@@ -29,10 +29,9 @@ _CHUNKS_MAX: Final = 4
 async def run_commands(hub: "AgentHub", commands: Sequence[tuple[str, CopyCommand]]) -> CopyResult:
     """Runs one command, or two commands that exchange data. Returns the result of the first command.
 
-    `commands` has pairs of a node's name and its command.
+    `commands` has pairs of a node's name and its command. With two, each one's output is the other's input.
     Raises: BadRequest with an agent's own error message; Unavailable, TooManyRequests.
     """
-    # Command 0 reads from queues[0] and writes to queues[1], and command 1 does the opposite.
     queues: list[asyncio.Queue[bytes]] = [asyncio.Queue(_CHUNKS_MAX) for _ in range(2)]
     try:
         async with asyncio.TaskGroup() as group:

@@ -1,4 +1,4 @@
-"""Collects the Prometheus metrics of a master's process, whenever its API server is asked for them.
+"""Collects a master's Prometheus metrics for each scrape.
 
 Every master (control-plane server) reports its gRPC calls, its store and its admission webhooks. The leading
 master also reports the cluster's objects and the connected node agents. A metric has the same name as in
@@ -39,10 +39,10 @@ async def master_metrics(
 ) -> Metrics:
     """Returns the metrics for one scrape.
 
-    `objects` reads the API objects, and `info` is what the master reports about itself. A session is the
-    long-lived stream between a node's agent and the leading master. `hub` serves these sessions, and is None
-    unless this master leads. An agent may also connect to another master, which forwards the stream to the
-    leading one. `relayed_sessions` is the number of streams that this master forwards.
+    `objects` reads the API objects, and `info` gives the statistics of this master's components. A session is
+    the long-lived stream between a node's agent and the leading master. `hub` serves these sessions, and is
+    None unless this master leads. An agent may also connect to another master, which forwards the stream to
+    the leading one. `relayed_sessions` is the number of streams that this master forwards.
     """
     metrics = Metrics()
     for (service, method, code), count in sorted(server.handled.items()):
@@ -121,8 +121,8 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
         informer = informers.of(kind)
         await informer.wait_revision(revision)
         if kind is not POD or len(informer) <= POD_SERIES_MAX:
-            # `iterate_sync` is a plain iterator, so a large cache would block the event loop. `yield_if_due`
-            # lets other tasks run when needed. `for_response` selects the time budget for long API responses.
+            # A large cache would block the event loop, so `yield_if_due` lets other tasks run in between.
+            # With `for_response`, this work does not have to wait for the controllers' work.
             for obj in informer.iterate_sync():
                 await yield_if_due(for_response=True)
                 yield obj

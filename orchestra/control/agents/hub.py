@@ -10,8 +10,9 @@ agent and the leader. `api/grpc` passes each such stream to `AgentHub.Session`, 
 4. When the stream ends, it reports to `Liveness` (the controllers' view of which nodes are alive) whether the
    agent is expected back, or the node is *lost*: its pods are no longer assumed to run.
 
-The hub also creates and connects the components that all sessions share, above all the *feeds*, each of which
-produces the updates for one subject. It runs on one event loop, and keeps no state in the store.
+The hub also creates and connects the components that all sessions share, above all the *feeds*. Each feed
+produces some of the updates, such as the HTTP routes. The hub runs on one event loop, and keeps its own state
+only in memory.
 
 A *round* sends the collected changes of shared objects, such as Services, to all agents. A terminating pod is
 *drained* once no node routes new connections to it, and a *withdrawal* is the change of an EndpointSlice that
@@ -96,7 +97,7 @@ log = get_logger("agents")
 REGISTER_SECONDS: Final = 10.0
 # How long the last reports of an agent that closed its session may take to be written.
 FLUSH_SECONDS: Final = 1.0
-# For at most this long after a restarting agent has disconnected, it counts as about to reconnect.
+# An agent that has disconnected for a restart counts as about to reconnect for at most this long.
 _BACK_SOON_NS: Final = 5 * NS_PER_SECOND
 
 
@@ -111,7 +112,7 @@ class AgentHub:
         service_use: receives the agents' reports on the traffic of Services that can scale to zero.
         loads: receives the CPU and memory usage of autoscaled pods.
         space: receives the free disk space of nodes.
-        large_nodes: above this number of nodes, agents connect to any master, which relays to the leader.
+        large_nodes: above this number of nodes, agents connect to any master, which forwards the session.
     """
 
     def __init__(
@@ -138,7 +139,7 @@ class AgentHub:
         # The wall time at which the store was last restored from a backup, or None. The control plane sets it
         # before start().
         self.restored_ns: int | None = None
-        # The clients' open streams to agents, for logs, exec and port forwarding.
+        # Passes on the streams between clients and agents, for logs, exec and port forwarding.
         self.relays = StreamRelays()
         # Asks agents for their pods' current resource usage.
         self.usage_queries = UsageQueries()
@@ -211,7 +212,7 @@ class AgentHub:
         """Subscribes to the informers if necessary, and begins to accept agents."""
         self.liveness.opened_ns = self._objects.clock.monotonic_ns()
         self.follow()
-        # Called for its side effect: it passes the pace on to `liveness`.
+        # Called for its side effect: it tells `liveness` how much extra time agents need to reconnect.
         self._welcomes.pace()
         # Starts to drain the pods that were already terminating.
         self._feed.start_leading()
@@ -288,9 +289,9 @@ class AgentHub:
     ) -> AsyncGenerator[bytes | agent.MasterMessage, None]:
         """Serves one session, and yields the messages for the agent, some of them already encoded.
 
-        `relay` is the name of the master that relays the stream, or "" if the agent is connected directly.
+        `relay` is the name of the master that forwards the session, or "" if the agent is connected directly.
         """
-        # Whether the agent authenticated with a node certificate. It is then restricted to a node's rights.
+        # Whether the agent authenticated with its node's TLS certificate, which grants only a node's rights.
         has_certificate = bool(CALLER.get().user.node)
         opened = await self._open(
             await _first_message(requests), self._objects.clock.wall_ns(), has_certificate
@@ -300,8 +301,8 @@ class AgentHub:
             return
         session, register = opened
         session.relay = relay
-        # `origin()` is the HTTP/2 connection of this call, whose keepalive pings follow the pace. A relayed
-        # call's connection leads to another master instead of the agent, so its pings are left alone.
+        # `origin()` is the HTTP/2 connection of this call, whose keepalive pings follow the pace. A forwarded
+        # session's connection leads to another master instead of the agent, so its pings are left alone.
         session.origin = context.origin() if context is not None and not relay else None
         try:
             async with session:
@@ -367,7 +368,7 @@ class AgentHub:
 
     def _name_taken(self, register: agent.Register, why: str) -> agent.MasterMessage:
         """Returns the refusal for an agent whose node name is in use, with an Event if the user must act."""
-        # Displaced means that the agent which has the name is alive, so two machines run under one name.
+        # True if the connected agent with this name is certainly alive, so two machines run under one name.
         displaced = self._sessions.is_displaced(register)
         node = self._nodes.get("", register.name) if displaced else None
         if node is not None:
@@ -487,7 +488,7 @@ class AgentHub:
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
             if session.is_agent_expected:
-                # The agent has already opened a newer session, or the stream broke at a relaying master.
+                # The agent has already opened a newer session, or the stream broke at a forwarding master.
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
             elif session.attended and session.restarting_seconds is None:
                 # The agent announced no restart, so it may have crashed. `attended` means that it promised in

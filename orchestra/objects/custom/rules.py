@@ -73,7 +73,7 @@ def _document_for_schema(obj: "custom.CustomObject") -> dict[str, Any]:
 
 
 def finalizer_warnings(new: "custom.CustomObject", old: "custom.CustomObject | None") -> list[Violation]:
-    """Warns about each added finalizer without a "/" in its name. Built-in kinds reject such a name."""
+    """Warns about each added finalizer without a "/" in its name. For a built-in kind, that is an error."""
     # STANDARD_FINALIZERS are Kubernetes' own, such as "orphan", which need no slash.
     added = set(new.metadata.finalizers).difference(
         STANDARD_FINALIZERS, old.metadata.finalizers if old else ()

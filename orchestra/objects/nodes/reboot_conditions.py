@@ -1,9 +1,9 @@
 """The Node conditions CanReboot and RebootRequired, for node reboots that the control plane coordinates.
 
 The agent (the node daemon, like the kubelet) writes the conditions, and the reboot controller and the
-`orchestra` CLI read them. An agent may reboot its machine if it runs as a systemd service or has the flag
---reboot-command. Otherwise it reports neither condition. Each request to reboot has an id, so that its
-failure is not confused with that of an earlier request.
+`orchestra` CLI read them. An agent is allowed to reboot its machine if it runs as a systemd service or has
+the flag --reboot-command. Any other agent reports neither condition. Each request to reboot has an id, so
+that its failure is not confused with that of an earlier request.
 """
 
 from typing import Final

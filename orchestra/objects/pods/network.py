@@ -23,12 +23,12 @@ POD_NETWORK: Final = "PodNetwork"
 # The reason of the condition PodNetwork if the node's firewall has begun to drop pods' packets.
 FIREWALL: Final = "Firewall"
 # The reason of the condition PodNetwork on a node whose agent runs as an ordinary user in a user namespace.
-# Its pod network is unreachable from the host's programs.
+# Programs outside the agent's namespaces cannot reach its pod network.
 USER_NAMESPACE: Final = "UserNamespace"
 # The message of PodNetwork contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
-# The message of a node that has no pod network because its agent runs as an ordinary user. Agents after
-# version 0.4.0 instead report why they could not create a user or network namespace, if they know.
+# The message of PodNetwork ends with this text if the node has no pod network because its agent runs as an
+# ordinary user. Versions after 0.4.0 use it only if they have no more specific error to report.
 NOT_ROOT: Final = "the agent does not run as root"
 # This node condition is True while the node can enforce network policies. Agents of version 0.4.0 lack it.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"

@@ -45,7 +45,10 @@ def affinity_allows(affinity: core.NodeAffinity, node: LabelledNode) -> bool:
 
 
 def unscheduled_message(pod: core.Pod) -> str:
-    """Returns the PodScheduled message of a pod that is unschedulable or gated, and "" for any other pod."""
+    """Returns the message of an unbound pod's PodScheduled=False condition, or "" if it has none.
+
+    A pod that is being deleted also gives "".
+    """
     if pod.spec.nodeName or pod.metadata.HasField("deletionTimestamp"):
         return ""
     return next(

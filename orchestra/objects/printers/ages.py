@@ -12,7 +12,7 @@ def human_duration(seconds: int) -> str:
 
     Examples: `5s`, `119s`, `2m1s`, `12m`, `3h7m`, `26h`, `2d3h`, `9d`, `2y40d`.
     """
-    # A negative duration of one second is shown as 0s, to tolerate clock skew between machines.
+    # -1 is shown as 0s, to tolerate a little clock skew between machines.
     if seconds < -1:
         return "<invalid>"
     if seconds < 0:

@@ -3,9 +3,9 @@
 An Event reports something that happened to an object. The store deletes it after an hour. The base class in
 `strategy.py` documents each attribute and hook of a strategy.
 
-`errors.lenient` is for rules that the earlier release Orchestra 0.4.0 did not enforce. Breaking one is an
-error in the Kubernetes REST API. In Orchestra's own gRPC API it is only a warning, so that existing manifests
-keep working.
+`errors.lenient` collects violations of rules that the earlier release Orchestra 0.4.0 did not enforce. They
+are errors in the Kubernetes REST API. In Orchestra's own gRPC API they are only warnings, so that existing
+manifests keep working.
 """
 
 from collections.abc import Sequence

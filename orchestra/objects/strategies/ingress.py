@@ -32,9 +32,10 @@ if TYPE_CHECKING:
     from orchestra.pb import core, discovery
 
 _PATH_TYPES = ("Exact", "ImplementationSpecific", "Prefix")
+# The most host names in the HOSTS column.
 _HOSTS_SHOWN = 3
-# `describe` requests the backend Services one by one, up to this number. Beyond it, it lists all Services and
-# EndpointSlices of the namespace.
+# `related_queries` asks for the backend Services one by one, up to this number. Beyond it, it asks for all
+# Services and EndpointSlices of the namespace.
 _SERVICE_QUERIES_MAX = 8
 
 
@@ -107,8 +108,8 @@ class IngressStrategy(Strategy[networking.Ingress]):
 
     def update_warnings(self, new: networking.Ingress, old: networking.Ingress) -> Iterator[Violation]:
         # OWN_CLASS is the IngressClass of Orchestra's built-in controller, which supports only some of
-        # ingress-nginx's annotations. It ignores the others with a warning. If ignoring one would be unsafe
-        # (one that requires authentication, for example), it refuses to serve the Ingress instead.
+        # ingress-nginx's annotations. It ignores the others (`warnings`). If ignoring one would be unsafe, as
+        # when it requires authentication, the controller does not serve the Ingress at all (`refusals`).
         if class_of(new) == OWN_CLASS:
             from orchestra.objects.network.ingress_annotations import parse_ingress_settings
 
@@ -222,6 +223,7 @@ def _hosts_text(rules: Sequence[networking.IngressRule]) -> str:
 
 
 def _ip_as_host_problem(text: str) -> str | None:
+    """Rejects a host that is a valid IP address."""
     return None if ip_problem(text) else "must be a DNS name, not an IP address"
 
 

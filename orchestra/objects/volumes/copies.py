@@ -42,8 +42,8 @@ SNAPSHOTS_MAX: Final = 64
 # copy.
 NO_ROOM: Final = "the copy does not fit"
 
-# Subfolders of a volume's home folder, beside its data. They hold the last complete copy of the data, the
-# copy of a snapshot that is being restored, and the snapshots.
+# Subfolders of a volume's home folder, beside its data. COPY_FOLDER receives the data for a replica or a
+# move. RESTORED_FOLDER receives the copy of a snapshot that is being restored.
 COPY_FOLDER: Final = "copy"
 RESTORED_FOLDER: Final = "restored"
 SNAPSHOTS_FOLDER: Final = "snapshots"
@@ -101,16 +101,16 @@ class Task:
     pods: list[str] = field(default_factory=list)
     # Why the last attempt failed.
     problem: str = ""
-    # A description of the copied data, for the final message.
+    # A description of the copied data, which becomes part of the message in the TaskOutcome.
     summary: str = ""
-    # Volumes of the same pod move together, and enter each stage together. While this volume waits for the
-    # others, having finished the copying of its stage, this is the name of that stage. Otherwise it is "".
+    # Volumes of the same pod move together, and enter each stage together. This is set to `stage` when this
+    # volume's copy for that stage is done, and it waits for the others. Otherwise it is "".
     ready: str = ""
 
 
 @dataclass(slots=True)
 class Cleanup:
-    """Work that a node still has to do after a task or a change of the replica.
+    """Work that a node still has to do after a task, or when its replica is no longer needed.
 
     - With only `remove`, the node deletes those folders.
     - With only `keep`, the node has outdated data of the volume, for example after a move. It renames that

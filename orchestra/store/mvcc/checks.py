@@ -54,7 +54,7 @@ def check_range(request: Range) -> None:
 def check_lease_ttl(ttl_seconds: int) -> None:
     """Raises LeaseTtlTooLarge if a TTL is above the maximum.
 
-    A TTL that is too small is not an error: the store increases it to the minimum when it grants the lease.
+    A TTL below one second is not an error: the store grants such a lease for one second.
     """
     if ttl_seconds > MAX_LEASE_TTL_SECONDS:
         raise LeaseTtlTooLarge(f"too large lease TTL: {ttl_seconds} seconds, at most {MAX_LEASE_TTL_SECONDS}")

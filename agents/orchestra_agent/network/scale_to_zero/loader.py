@@ -59,7 +59,7 @@ class ScaleToZeroLoader:
 
     @property
     def is_on(self) -> bool:
-        """Whether the waker has been loaded."""
+        """Whether the waker has been loaded, because the node has seen a Service that can scale to zero."""
         return self._is_loaded.is_set()
 
     async def run(self) -> None:

@@ -6,8 +6,8 @@ writes, spreads large reads over several event loop iterations, and runs the kee
 
 The `sender` is the sending half of the `Http2Connection`. Its `output` has the encoded frames that are not
 written yet, and its `ready_streams` are the streams with queued data and room in their flow-control window.
-Its `events` include those that sending causes, such as a stream becoming writable. The module `causes` has
-the standard texts for why a connection has ended.
+Its `events` include those that sending causes, such as a stream becoming writable. `http2.control` handles
+pings and settings. The module `causes` has the standard texts for why a connection has ended.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.http2.sockets import has_unread, is_acknowledged
 from orchestra.aio.rpc.limits import Keepalive
 
-# After sending a message of this size, the server yields to the event loop, so that `flush` can run.
+# Server code yields to the event loop after sending at least this much at once, so that `flush` can run.
 LARGE_WRITE_BYTES: Final = 1 << 18
 # The payload of keep-alive pings, which may be any 8 bytes.
 _PING: Final = b"orchstra"
@@ -100,7 +100,7 @@ class BaseConnection(asyncio.Protocol):
 
     @property
     def keepalive(self) -> Keepalive:
-        """The keep-alive settings in effect. On a server, an RPC handler may set `origin.keepalive`."""
+        """The keep-alive settings in effect. An RPC handler overrides them by setting `origin.keepalive`."""
         return self.origin.keepalive or self._keepalive
 
     @property
@@ -238,8 +238,8 @@ class BaseConnection(asyncio.Protocol):
         keepalive = self.keepalive
         interval = keepalive.interval_ms / 1000
         timeout = keepalive.timeout_ms / 1000
-        # Whether a peer that does not answer pings stays connected while its kernel acknowledges TCP segments
-        # (`is_acknowledged`). Our own settings may allow that, or the peer may ask for it (see `__init__`).
+        # Whether a peer that does not answer pings stays connected while its kernel acknowledges TCP
+        # segments. This side allows that with `allows_pauses`, or the peer asks for it with `may_stall`.
         tolerates_stall = keepalive.allows_pauses or self.http2.control.peer_may_stall
         # The seconds until the next check.
         wait = interval - (now - self._last_received_at)

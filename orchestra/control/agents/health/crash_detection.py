@@ -29,9 +29,9 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 log = get_logger("agents")
 
-# How long a spawner has to call after its agent's stream broke, in a small cluster: `grace_seconds` of
-# CrashDetector times VOUCH_SHARE, but between VOUCH_SECONDS and VOUCH_SECONDS_MAX. The maximum is needed
-# because, if the machine has failed, traffic is still sent to its pods meanwhile.
+# How long a spawner has to call after its agent's stream broke, in a small cluster. It is VOUCH_SHARE of the
+# time from a node's loss to its pods' eviction, but between VOUCH_SECONDS and VOUCH_SECONDS_MAX. The maximum
+# is needed because, if the machine has failed, traffic is still sent to its pods meanwhile.
 VOUCH_SECONDS: Final = 0.1
 VOUCH_SHARE: Final = 0.25
 VOUCH_SECONDS_MAX: Final = 5.0
@@ -43,8 +43,8 @@ ATTEND_SECONDS: Final = 5.0
 # How long an agent that reconnects, for example through another master, has from the end of its session until
 # it has applied the initial snapshot of the next.
 RETURN_SECONDS: Final = 6.0
-# The wait for such an agent is RETURN_SECONDS + RETURN_SLACKS * slack. The extra time lets it notice that its
-# master is dead (one slack), and fail to connect to a second master, which may be dead too (three slacks).
+# The wait for such an agent is RETURN_SECONDS + RETURN_SLACKS * slack. This allows an extra 1 * slack to
+# notice that its master is dead, and 3 * slack to give up on a second master, which may be dead too.
 RETURN_SLACKS: Final = 4
 # In a large cluster, agents that reconnect at the same time delay each other. So an expired wait is extended
 # if another agent has finished reconnecting in the last LULL_SECONDS, up to RETURN_SECONDS_MAX in total.
@@ -102,7 +102,7 @@ class CrashDetector:
 
     @property
     def _vouch_seconds(self) -> float:
-        """How long a spawner has to call. It is longer in a large cluster, whose masters are busy."""
+        """How long a spawner has to call. It grows with the slack, since a large cluster's master is busy."""
         return self._base_vouch_seconds + self._slack_seconds * VOUCH_SHARE
 
     def stream_broke(self, node: str, instance: str, now_ns: int, *, has_tls: bool = False) -> None:
@@ -126,8 +126,8 @@ class CrashDetector:
     def agent_registered(self, node: str, instance: str, now_ns: int) -> None:
         """Notes that an agent has sent Register, the first message of a new session.
 
-        If it is the process whose stream has just broken, it has not crashed. The short wait for its spawner
-        is then replaced by the longer wait for a reconnecting agent (RETURN_SECONDS).
+        If the stream of the same instance has just broken, the agent has not crashed. The short wait for its
+        spawner is then replaced by the longer wait for a reconnecting agent (RETURN_SECONDS).
         """
         wait = self._waits.get(node)
         if wait is not None and wait.instance == instance and not wait.is_for_attend_call:
@@ -154,8 +154,8 @@ class CrashDetector:
     ) -> None:
         """Serves a spawner's Attend call, which vouches for the node's pods for as long as it is open.
 
-        Returns when the next agent has connected, or after `seconds`, the time allowed for that. The call is
-        cancelled if the spawner dies, which also ends the pods.
+        Returns when the next agent has connected, or after `seconds`, the time allowed for that. If the
+        spawner dies, its containers are killed, and this coroutine is cancelled.
         """
         node = request.node
         instance = request.instance

@@ -1,8 +1,10 @@
 """The node lifecycle controller: maintains the Ready condition and the taints of each node.
 
 Each node's agent (Orchestra's kubelet) keeps a connection to the control plane. Unlike in Kubernetes, a node
-is *lost* as soon as that connection closes. The module `plans.lifecycle` computes a node's *plan*: its new
-condition and taints, and the pods to evict or to mark as not ready. `taint_eviction` deletes the pods.
+is *lost* within moments after that connection closes, unless the agent is expected back, as after a restart.
+
+The module `plans.lifecycle` computes a node's *plan*: its new condition and taints, and the pods to evict or
+to mark as not ready. The module `taint_eviction` deletes the pods.
 
 While at least `many_lost_nodes` nodes (16 by default) are lost, but not all, the lost nodes are *cut off*:
 EndpointSlices treat their pods as not ready at once, without waiting for a write of each pod's status.
@@ -40,8 +42,8 @@ log = get_logger("controllers.node")
 class NodeLifecycleReconciler:
     """Updates nodes, and queues a node in `evictions` when its pods must go. Queue keys are node names.
 
-    The two reconcilers have separate queues, so that tainting a lost node never waits for the evictions from
-    other nodes.
+    `evictions` is a second reconciler with its own queue, so that tainting a lost node never waits for the
+    evictions from other nodes.
     """
 
     def __init__(self, context: ControllerContext) -> None:
@@ -62,8 +64,8 @@ class NodeLifecycleReconciler:
         self._health = NodeHealth(context, self._nodes, self._recorder)
         # The monotonic time at which each NoExecute taint was first seen, by node name and by (key, value).
         self._taints_seen_ns: dict[str, dict[tuple[str, str], int]] = {}
-        # A new pod may have to be evicted from the nodes in these two sets. The first has the nodes with a
-        # NoExecute taint, and the second those whose agent is disconnected or whose machine is shutting down.
+        # A change of a pod queues its node only if that is in one of these sets: the nodes with a NoExecute
+        # taint, and those whose agent is disconnected or whose machine is shutting down.
         self._tainted: set[str] = set()
         self._unavailable: set[str] = set()
         self.cut_off = CutOffNodes()
@@ -104,7 +106,7 @@ class NodeLifecycleReconciler:
             self.queue.add(name)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Queues a pod's node if that node is lost, tainted or shutting down, so that the pod is evicted."""
+        """Queues a pod's node if the pod may have to be evicted from it."""
         if new is not None and (self._tainted or self._unavailable):
             name = new.spec.nodeName
             if name in self._tainted or name in self._unavailable:
@@ -193,6 +195,7 @@ class NodeLifecycleReconciler:
             # run twice, such as a StatefulSet's. Those pods are evicted only after that.
             lease_ns=self._context.lease_ns,
             lost_at_ns=at_ns or 0,
+            # The node is reconciled again at this deadline.
             awaited_until_ns=at_ns if state not in (AgentState.CONNECTED, AgentState.LOST) else None,
             evict_not_before_ns=not_before_ns,
             taints_seen_ns=self._update_taints_seen(node, now_ns),
@@ -204,8 +207,8 @@ class NodeLifecycleReconciler:
     def _shutdown_deadlines(self, name: str) -> ShutdownDeadlines | None:
         """Returns the deadlines of a node that is shutting down, if another node can take its pods.
 
-        Ordinary pods are evicted at once. The first deadline is for evicting the pods with a system-critical
-        priority, and the second is when the machine will be down.
+        Ordinary pods are evicted at once. The deadlines say when the pods with a system-critical priority
+        are evicted at the latest, and when the machine will be down.
         """
         connection_state = self._liveness.state(name)
         if connection_state is None or connection_state.shutdown is None:

@@ -5,8 +5,9 @@ with well-known names give hosts their roles: "master" (control plane) and "agen
 in `_KEYS` are read. A host's `target` is the name or address to which ssh connects.
 
 A `TreeNode` is a parsed YAML value with its line number. If it is a mapping, `members` maps each key to the
-TreeNode of its value. `mapping_entries` returns `members`, or raises InventoryError if the node is not a
-mapping. `with locate_errors(path)` adds the file's path and the line to the errors raised inside it.
+TreeNode of its value, and `line_at` gives the line of a key. `mapping_entries` returns `members`, or raises
+InventoryError if the node is not a mapping or has a key that is not among the optional `known` keys.
+`with locate_errors(path)` adds the file's path and the line to the errors raised inside it.
 """
 
 import graphlib
@@ -42,7 +43,7 @@ _ROLE_OF_GROUP = {
     **dict.fromkeys(("agent", "agents", "worker", "workers", "node"), "agent"),
 }
 # Maps each supported Ansible variable to its key in Orchestra's own inventory format. The older prefix
-# "ansible_ssh_" is read as "ansible_". The values for "ssh-options" are concatenated. The variables
+# "ansible_ssh_" is read as "ansible_". All three variables for "ssh-options" add to the host's options.
 # orchestra_master and orchestra_agent hold flags for the commands `orchestra master` and `orchestra agent`.
 # orchestra_address is the address at which the other hosts reach this host.
 _KEYS = {
@@ -176,7 +177,7 @@ class AnsibleInventory:
         left_out = defaultdict(list)
         for host, variables, member in found:
             if host.roles or "orchestra_roles" in variables or not has_roles:
-                # `add_host` raises an error if the same machine is already in `hosts`.
+                # `add_host` uses a key that identifies the machine, and raises an error for a duplicate.
                 add_host(hosts, _with_variables(host, variables), member.line)
             else:
                 left_out[", ".join(sorted(member.parents))].append(host.target)

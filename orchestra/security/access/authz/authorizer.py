@@ -1,7 +1,7 @@
 """Decides whether a user may make a request, by RBAC and the Node authorizer, from cached objects.
 
-`filters/gate.py` asks it for each API request. The admission plugins and the authentication code use its
-caches too, to look up objects such as ServiceAccounts and Namespaces.
+The API server asks it for each request. The admission plugins and the authentication code use its caches too,
+to look up objects such as ServiceAccounts and Namespaces.
 
 `Attributes` describes a request by its verb, API group, resource, namespace and name.
 
@@ -45,7 +45,7 @@ class CachingAuthorizer:
     """The authorizer of a master (a control plane server).
 
     Each cache starts when it is first needed. A decision for a superuser (a member of system:masters) needs
-    none. A new or stale cache may lack a permission: call `catch_up` and ask again before rejecting a caller.
+    none. A cache may lag behind the store, so call `catch_up` and ask again before rejecting a caller.
     """
 
     def __init__(self, objects: ObjectStore) -> None:
@@ -57,7 +57,7 @@ class CachingAuthorizer:
         # The coroutine function that keeps the caches up to date, until it is cancelled.
         self.run = self.informers.run
         # Called when a cached object is deleted or an RBAC object changes, since a user may then have lost a
-        # permission. `filters/gate.py` sets it, to check the callers of open streams again.
+        # permission. The API server sets it, to check the callers of open streams again.
         self.on_permission_loss: Callable[[], None] = lambda: None
 
     def cache(self, kind: Kind[ObjectT]) -> Informer[ObjectT]:
@@ -93,7 +93,7 @@ class CachingAuthorizer:
             user.is_superuser
             # Node agents (Orchestra's kubelets), and callers with a token for joining the cluster, have
             # hard-coded permissions that need no RBAC binding.
-            or allows_node_or_join_token(user, attributes, self._is_bound)
+            or allows_node_or_join_token(user, attributes, self._belongs_to_node)
             # A request with a `path` is for a non-resource URL, to which only cluster-wide rules apply.
             or allows(self.rules_of(user, "" if attributes.path else attributes.namespace), attributes)
         )
@@ -170,7 +170,7 @@ class CachingAuthorizer:
         # The cache of a cluster-scoped kind ignores the namespace.
         return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
 
-    def _is_bound(self, node: str, attributes: Attributes) -> bool:
+    def _belongs_to_node(self, node: str, attributes: Attributes) -> bool:
         """Whether the object that a request names belongs to a node, for the Node authorizer.
 
         A pod, for example, does if its spec.nodeName is that node. A Secret does if one of the node's pods,

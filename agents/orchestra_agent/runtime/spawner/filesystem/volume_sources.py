@@ -57,10 +57,13 @@ class MountSpec:
         self.volume = volume
         # mountPropagation: HostToContainer.
         self.follows_host = follows_host
-        # "node": a hostPath. "remote": an NFS export or a block device that is mounted for the pod.
-        # "disk", "memory": an emptyDir. "files", "secrets": a volume whose files the agent writes, such as a
-        # ConfigMap or a Secret. "token": the automatically mounted service account token.
-        # "of image": an image volume. "": any other.
+        # - "node": a hostPath.
+        # - "remote": an NFS export, or the file system of a block device, that is mounted for the pod.
+        # - "disk", "memory": an emptyDir.
+        # - "files", "secrets": a volume whose files the agent writes, such as a ConfigMap or a Secret.
+        # - "token": the automatically mounted service account token.
+        # - "of image": an image volume.
+        # - "": any other.
         self.kind = kind
         # mountPropagation: Bidirectional.
         self.is_bidirectional = is_bidirectional
@@ -71,7 +74,7 @@ class MountSpec:
         # The directory in /proc of a process in whose mount namespace the source is opened; "" for this
         # process.
         self.source_proc = ""
-        # Whether the container has an image. Without one, it runs on the node's own files.
+        # Whether the container's root file system is an image. Otherwise it consists of the node's own files.
         self.in_image = False
 
 
@@ -82,8 +85,8 @@ def requested(config: ProcessConfig) -> list[MountSpec]:
         mount = MountSpec(*row)
         mount.in_image = config["base"] == "image"
         if mount.kind == "node":
-            # A hostPath. `agent` is the agent's directory in /proc. It is "" unless the agent is root on the
-            # host, since only root can enter its mount namespace.
+            # A hostPath. `agent` is the agent's directory in /proc. It is "" unless the agent runs as the
+            # machine's root user, since entering the agent's mount namespace needs that privilege.
             mount.source_proc = config["agent"]
         elif mount.is_bidirectional and mount.kind in _PROPAGATING_KINDS:
             # The spawner's directory in /proc, which `share_volumes` has recorded.

@@ -17,7 +17,7 @@ import sys
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import open_descriptors
 
-# The spawner always ignores these signals, because its death would also end every container.
+# The spawner always ignores these signals, because all containers are killed if it dies.
 IGNORED_SIGNALS = (
     signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM, signal.SIGUSR1, signal.SIGUSR2,
     signal.SIGVTALRM, signal.SIGPROF, signal.SIGIO, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
@@ -44,7 +44,8 @@ def reexec(program: list[str], state: str, excluded_fds: set[int]) -> None:
         _rehearse([*program, "rehearse", str(state_fd)], inherited)
         for fd in inherited:
             os.set_inheritable(fd, True)
-        # execve resets handlers to the default, which would end the process; ignored signals stay ignored.
+        # execve resets signal handlers, so a signal could kill the new version before it installs its own.
+        # An ignored signal stays ignored.
         handlers = {
             number: signal.signal(number, signal.SIG_IGN) for number in (*IGNORED_SIGNALS, signal.SIGTERM)
         }
