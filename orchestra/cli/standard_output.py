@@ -1,6 +1,7 @@
 """Writes the output of the `orchestra` command to stdout, with clear errors if that fails.
 
-A closed pipe raises BrokenPipeError, even on Windows. Other failures (a full disk, say) raise OrchestraError.
+A closed pipe raises BrokenPipeError on every platform. Other failures, like a full disk, raise
+OrchestraError.
 """
 
 import errno

@@ -1,8 +1,9 @@
 """API discovery for gRPC clients: builds the response of the method `Kinds` of the service `Objects`.
 
-A `Resource` is one kind in one API version. The store keeps each kind in a single version, which
-`Resource.stored` describes. A *view* is another version of a built-in kind, converted from the stored one,
-such as HorizontalPodAutoscaler in autoscaling/v1. A custom kind is defined by a CustomResourceDefinition.
+A `Resource` is one kind in one API version. The store keeps each kind in a single version, and
+`Resource.stored` is the kind in that version. A *view* is another version of a built-in kind, converted from
+the stored one, such as HorizontalPodAutoscaler in autoscaling/v1. A custom kind is defined by a
+CustomResourceDefinition.
 """
 
 from functools import partial
@@ -53,9 +54,9 @@ async def served_kinds(kinds: Registry, request: api.KindsRequest) -> api.KindsR
 
 def _schema_text(version: "CustomVersion") -> str:
     """Returns the OpenAPI schema of a custom kind's version, as JSON."""
-    # `props()` returns the version's `openAPIV3Schema`. Unlike `json.dumps`, this encoder lets other threads
-    # run while it encodes a large document.
+    # Unlike `json.dumps`, this encoder lets other threads run while it encodes a large document.
     to_json_text = large_json.encoder()
+    # `props()` returns the version's `openAPIV3Schema`.
     return to_json_text(schema_to_json(version.props()))
 
 

@@ -6,8 +6,8 @@ the other objects, and then raises `Reported`, an error that carries a formatted
 A `Session` is one run of a command: its flags (`options`), positional `arguments` and API client. Its
 `namespace` is "" with --all-namespaces, and otherwise `settings.namespace`, from -n or the kubeconfig.
 
-A `Selection` is what the arguments name: `kinds`, and `targets`, the (kind, name) of each named object. The
-argument `all`, as in `get all`, stands for a set of common kinds. It is not the same as the flag --all.
+A `Selection` is the parsed arguments. It has `kinds`, and `targets` with the kind and name of each named
+object. The argument `all`, as in `get all`, stands for a set of common kinds. It differs from the flag --all.
 """
 
 from collections.abc import Sequence
@@ -41,7 +41,7 @@ class FoundObjects(Generic[ObjectT_co]):
 
 
 def filenames(session: Session) -> list[str]:
-    """Returns the values of -f, or none if the command lacks that flag."""
+    """Returns the values of -f, or an empty list if the command lacks that flag."""
     names: list[str] = getattr(session.options, "filename", [])
     return names
 
@@ -66,7 +66,7 @@ async def get_all(
         except NotFound as error:
             return error
         except InternalError as error:
-            # The server sets the `name` of an internal error if it cannot decode that object.
+            # If the server cannot decode a stored object, it puts that object's name into `error.name`.
             if not (with_unreadable and error.name == name):
                 raise
             obj = kind.new()
@@ -150,7 +150,7 @@ async def find(
 ) -> FoundObjects:
     """Gets the objects that the command line names by file, by name, or by kind and selectors.
 
-    arguments: used in place of the session's positional arguments.
+    arguments: used in place of the session's positional arguments. With -f, both are then ignored.
     need_names: see `check_arguments`.
     with_unreadable: see `get_all`.
     custom: whether the verb supports custom resources. If not, they are left out of the argument `all`, and
@@ -162,7 +162,7 @@ async def find(
     selection = (
         Selection() if names else await select(session, session.arguments if arguments is None else arguments)
     )
-    # The check rejects positional arguments along with -f, unless the caller has passed `arguments`.
+    # With -f, the check only rejects positional arguments. It is skipped if `arguments` is given.
     if not names or arguments is None:
         check_arguments(session, selection, need_names=need_names)
     if names:

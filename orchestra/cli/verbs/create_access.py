@@ -63,7 +63,7 @@ async def _fill_role(role: "RoleLike", session: Session) -> None:
         name, slash, subresource = word.partition("/")
         # "users" and "groups" are not kinds. They exist only in rules for the verb `impersonate`.
         if "." not in name and name not in ("*", "users", "groups"):
-            # Expands a short name, such as `deploy` to `deployments.apps`. `with_custom_kinds` tries
+            # Expands a name such as `deploy` to PLURAL.GROUP (`deployments.apps`). `with_custom_kinds` tries
             # `parse_kind` with the built-in kinds first, and then also with those of the cluster's CRDs.
             kind = await with_custom_kinds(session, partial(parse_kind, name))
             name = kind.resource

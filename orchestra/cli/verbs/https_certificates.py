@@ -38,7 +38,7 @@ async def list_ingresses_and_gateways(
 ) -> list[ApiObject]:
     """Lists the Ingresses and Gateways of a namespace, or of all namespaces if it is "".
 
-    If the user may not list Gateways, `on_skipped` is called with a text for a warning.
+    If the user may not list Gateways, `on_skipped` is called with a phrase that says what was left out.
     """
     found: list[ApiObject] = list((await client.list(INGRESS, namespace)).items)
     try:
@@ -60,6 +60,7 @@ def _certificate_row(obj: ApiObject, status: https.CertificateStatus, now_second
         f"in {human_duration(status.expires - now_seconds)}" if status.expires > now_seconds else "expired"
     )
     next_attempt = f"in {human_duration(status.next - now_seconds)}" if status.next > now_seconds else "now"
+    # While a certificate is being issued, `next` is 0, and the column NEXT ATTEMPT shows "now".
     is_being_issued = status.issuer and not status.problem and not status.next
     # An ACME issuer is a URL, of which the host is shown. A certificate that the user has put into the Secret
     # has an expiry but no `issuer`, and is shown as "<other>".
@@ -118,7 +119,7 @@ async def _permit_domains(session: Session) -> int:
         # `dns_subdomain` returns a message if the name is invalid. A numeric last label means an IP address.
         if dns_subdomain(domain) or domain.rpartition(".")[2].isdigit():
             raise UsageError(f'"{domain}" is not a domain in lower case, such as home.example.org')
-    # This call creates the cluster's own CA and its Secret (AUTHORITY_SECRET) if they do not exist yet.
+    # This call creates the cluster's own CA if it does not exist yet. AUTHORITY_SECRET names the CA's Secret.
     await session.client.home_root()
     secret = await session.client.get(SECRET, "kube-system", https.AUTHORITY_SECRET)
     key = secret.data["tls.key"]

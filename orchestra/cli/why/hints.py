@@ -1,7 +1,7 @@
 """Prints a short explanation of why a pod is not scheduled, for `describe`, `rollout status` and `wait`.
 
-It is the short form of `orchestra why`, which lists the cluster's objects and runs the scheduler's code on
-them locally. If the cluster is too large for that, or the user may not list enough objects, this module falls
+It is the short form of `orchestra why`, which lists the cluster's objects and simulates scheduling on them
+locally. If the cluster is too large for that, or the user may not list enough objects, this module falls
 back on the scheduler's Event about the "nearest" node, the one that comes closest to fitting the pod. The
 scheduler's code is imported only once a pod is known to be unschedulable.
 
@@ -90,7 +90,7 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
         from orchestra.control.why.query import explain_scheduling
 
         try:
-            # `files` is empty because the object comes from the cluster, and not from a manifest file.
+            # `files` is only for objects that come from manifest files, and `obj` comes from the cluster.
             # `may_write=False` forbids dry-run creates, so only read requests are sent.
             (result,) = await explain_scheduling(
                 ClusterReader(session, limit=_LISTED_MAX), [obj], files={}, may_write=False
@@ -100,7 +100,7 @@ async def scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
     except ApiError as error:
         log.debug("cannot explain why a pod has no node", error=error)
         return []
-    # `hidden` names the kinds that the user may not list.
+    # `result.hidden` has the kinds that the simulation needs, but that the user may not list.
     if result is not None and not result.hidden:
         return [printable(line) for line in short_lines(result, implicit_namespace(session))]
     why = await nearest_node_message(session, pods[0]) or unscheduled_message(pods[0])

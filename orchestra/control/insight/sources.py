@@ -22,9 +22,10 @@ if TYPE_CHECKING:
 class MastersInfo:
     """The leading master's information about all masters."""
 
+    # The name of the leading master itself.
     own_name: str
-    # Returns the members of the masters' Raft group. The default, `tuple`, returns none, as is right for
-    # masters that use an external etcd.
+    # Returns the members of the masters' Raft group. By default it returns an empty tuple, because masters
+    # that use an external etcd form no such group.
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
     # None if no backups are scheduled. Otherwise a function that returns the Unix time of the last scheduled
     # backup, or 0 if there has been none.
@@ -39,6 +40,6 @@ class InsightSources:
     hub: AgentHub
     # An index of the pods that each label selector matches.
     selections: PodSelectorIndex
-    # Returns the `Edge`, which has the route table of the Ingress and Gateway controllers. The result is None
-    # until those controllers start, which is when the cluster first has an Ingress or the Gateway API's CRDs.
+    # Returns the state of the Ingress and Gateway controllers, which includes their HTTP routing rules. It
+    # returns None until those controllers start: when the cluster first has an Ingress or the Gateway CRDs.
     edge: "Callable[[], Edge | None]"

@@ -34,7 +34,7 @@ class DiskFacts(NamedTuple):
 
 
 class ClockOffset(NamedTuple):
-    """How many seconds the examined machine's clock is ahead of the local clock.
+    """How many seconds the examined machine's clock is ahead of that of the machine that runs `orchestra`.
 
     It is a range, because the clock was read at an unknown moment while the script ran. The longer the script
     took, the wider the range.
@@ -46,7 +46,7 @@ class ClockOffset(NamedTuple):
 
 @dataclass(frozen=True)
 class MachineFacts:
-    """A description of one machine. A fact that could not be read is empty."""
+    """A description of one machine. A fact that could not be read has its default, which is mostly empty."""
 
     hostname: str = ""
     machine_id: str = ""
@@ -113,7 +113,7 @@ class MachineFacts:
 def parse_facts(output: str, started_at: float, finished_at: float) -> MachineFacts:
     """Parses the script's output.
 
-    `started_at` and `finished_at` are the local Unix time before and after the script ran.
+    `started_at` and `finished_at` are this process's Unix time before and after the script ran.
 
     Raises: OrchestraError.
     """

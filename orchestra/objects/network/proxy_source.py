@@ -8,6 +8,6 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 
 def proxy_address(pod_range: IPv4Network | IPv6Network) -> IPv4Address | IPv6Address:
-    """Returns the proxy's address on a node: the last address of the node's pod range, which no pod gets."""
+    """Returns the proxy's address on a node: the last address of the node's pod CIDR, which no pod gets."""
     host_bits = pod_range.max_prefixlen - pod_range.prefixlen
     return pod_range.network_address + ((1 << host_bits) - 1)

@@ -3,11 +3,11 @@
 A `Layout` is the merge schema of a value: which parts are atomic, and which fields identify a list's items. A
 `FieldSet` is a tree of paths in the FieldsV1 format. Each of its keys is a *step* of a path, such as
 `f:spec`, and the subtree under a step is a *branch*. A path is itself in the set if its branch is empty or
-has the key SELF, which is FieldsV1's ".". `is_member(branch)` tests that, and `with_self(branch)` adds SELF
-to a branch that is not empty.
+has the key SELF, which is FieldsV1's ".". `is_member(branch)` tests that. `with_self(branch)` makes it true:
+it returns the branch with SELF added, or an empty branch unchanged.
 
 A layout has these attributes:
-- `member(name)` is the layout of an object's field, and `member("")` that of a list's items.
+- `member(name)` is the layout of a child: of an object's field, or with the name "" of a list's items.
 - `fields` has the layouts of an object's declared fields.
 - `items` is the layout of a list's items. For an object it is the layout of undeclared fields, or None if
   undeclared fields are forbidden.
@@ -42,7 +42,7 @@ _ABSENT: Final = object()
 class FieldChanges(NamedTuple):
     """How one value differs from another."""
 
-    # The fields that were added, or got another value.
+    # The fields that were added or changed.
     written: FieldSet
     removed: FieldSet
 
@@ -249,8 +249,8 @@ def _merged_list(layout: Layout, live: list[Any], applied: list[Any]) -> list[An
     inner = layout.member("")
     present = _by_step(layout, live)
     wanted = {layout.step(item): item for item in applied}
-    # What is left to process: the live items with their steps, the applied steps, and the applied steps that
-    # the live list has too.
+    # The queues have what is left to process: the live items with their steps, the steps of the applied
+    # items, and (in `shared`) the steps that are in both lists, in the applied order.
     live_queue = deque((layout.step(item), item) for item in live)
     applied_queue = deque(wanted)
     shared = deque(step for step in wanted if step in present)

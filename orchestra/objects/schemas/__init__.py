@@ -1,4 +1,4 @@
-"""Prunes, defaults and validates custom resources according to the OpenAPI schema of their definition.
+"""Prunes, defaults and validates custom resources according to the OpenAPI schema in their CRD.
 
 Objects are plain JSON values here. `orchestra.objects.custom` and the command line use this package:
 

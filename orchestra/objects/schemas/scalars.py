@@ -45,7 +45,7 @@ class PatternMatcher:
         if pattern is None:
             if len(self._compiled) >= _PATTERNS_KEPT_MAX:
                 self._compiled.clear()
-            # The second argument is called to charge the time of compiling.
+            # `compile_pattern` calls `spend_on_pattern` to charge the time that it takes.
             pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
         # A pattern's `size` is its number of RE2 instructions.
         self._budget.spend(_STEPS_PER_SEARCH + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
@@ -69,6 +69,7 @@ def string_faults(
 ) -> Iterator[SchemaFault]:
     """Yields at most one fault for the length or the pattern, and one for the format."""
     if constraints.maxLength is not None and len(text) > constraints.maxLength:
+        # The limit counts characters. The message says "bytes" because Kubernetes' message does.
         unit = "byte" if constraints.maxLength == 1 else "bytes"
         yield SchemaFault(link, TOO_LONG, text, f"may not be more than {constraints.maxLength} {unit}")
     elif constraints.minLength is not None and len(text) < constraints.minLength:

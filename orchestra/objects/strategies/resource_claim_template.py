@@ -32,9 +32,9 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
         from orchestra.objects.validation.devices import validate_claim_spec
         from orchestra.objects.validation.metadata import validate_template_metadata
 
-        # A violation in `errors.lenient` is an error in the Kubernetes REST API, but only a warning in
-        # Orchestra's own gRPC API. Release 0.4.0 accepted invalid metadata here, and its clients must keep
-        # working.
+        # A problem that is recorded in `errors.lenient` is an error in the Kubernetes REST API, but only a
+        # warning in Orchestra's own gRPC API. Orchestra 0.4.0 accepted invalid metadata here, and its gRPC
+        # clients must keep working.
         validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 

@@ -8,8 +8,8 @@ Several nodes may share a machine, so each table skips the traffic of the other 
 `orchestra up` runs a whole cluster on one machine. Its nodes are "on loopback": their IPs are in 127.0.0.0/8.
 
 A `NetworkLayout` has the node's IP address and the names of its network devices, and a `FamilyRanges` has the
-address ranges of one IP family. The gateway address is the node's own address in its pod CIDR, and is
-assigned to the "gateway device". A "pod device" is the node's end of a pod's veth pair.
+address ranges of one IP family. The gateway address is the node's own address in its pod CIDR. It is assigned
+to the "gateway device", a bridge without ports. A "pod device" is the node's end of a pod's veth pair.
 
 The base chains, in the order in which a packet meets them:
 
@@ -64,7 +64,7 @@ _REFUSAL: Final = "tcp flags & (rst | ack) == rst | ack tcp sequence 0"
 # A priority is written MAJOR:MINOR, with 16 bits each. The minor number holds the endpoint index. The major
 # number is this arbitrary value ("OR" in ASCII), which no queueing discipline is likely to use.
 _PRIORITY_MAJOR: Final = 0x4F52
-# How many times a SYN picks an index at most, in order to find an endpoint that it has not tried.
+# How many random indexes are drawn at most for one SYN, to find an endpoint that the client has not tried.
 _PICKS_MAX: Final = 8
 
 
@@ -103,8 +103,9 @@ def load_balancing_rules(version: int, protocol: int, count: int, endpoint_map: 
 def _endpoint_maps(version: int) -> str:
     """Declares the maps from a frontend's address and port and an endpoint index to that endpoint.
 
-    Each protocol has its own map, because nft 1.0 cannot add a rule to a table whose map has `th dport` in
-    its values. The maps with the prefix `outside_` belong to the map `outside_services`.
+    Each protocol has its own map. A shared map would need the protocol-independent `th dport` in its value
+    type, and nft 1.0 fails to add rules to a table with such a map. The maps with the prefix `outside_` have
+    the endpoints of the frontends in the map `outside_services`.
     """
     maps = []
     for prefix in ("", "outside_"):
@@ -373,7 +374,8 @@ def _retry_chains(layout: NetworkLayout, family: FamilyRanges, with_timeouts: bo
 def tunnel_guard(layout: NetworkLayout) -> str:
     """Returns the rules that let only nodes send packets into the tunnel, as VXLAN has no authentication."""
     version = layout.address.version
-    # Packets for this node carry its own VXLAN network identifier, which is derived from its first pod CIDR.
+    # Packets for this node carry its VXLAN network identifier, which is derived from its pod CIDR (on a
+    # dual-stack node, the first of the two).
     vni = vni_of(layout.families[0].node_cidr)
     return f"""table {family_keyword(version)} {layout.names.table} {{
     # The addresses of all nodes of the cluster.

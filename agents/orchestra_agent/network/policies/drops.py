@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from orchestra.base.records import dataclass
 from orchestra_agent.network.netfilter.base_rules import PROTOCOL_NAMES
 
-# A pod's pending reports list at most this many peer addresses, and this many ports for one peer. Beyond
-# that, they are merged into "other addresses" or "many ports".
+# A pod's pending reports list at most this many peer addresses, and this many ports for one peer and
+# direction. Beyond that, they are merged into "other addresses" or "many ports".
 _PEERS_MAX = 8
 _PORTS_MAX = 4
 # The shortest time between two reports of the same `Drop`. Packets dropped in between count toward the next.
@@ -26,7 +26,7 @@ _NODE_RATE = (100, 2.0)
 
 
 class Drop(NamedTuple):
-    """Identifies the dropped packets of one pod that are reported together."""
+    """The key by which a pod's dropped packets are grouped. Each group gets its own reports."""
 
     # "ingress" or "egress".
     direction: str

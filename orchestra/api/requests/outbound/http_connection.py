@@ -1,4 +1,4 @@
-"""An HTTP/1.1 client connection to a webhook or an aggregated server, for one request at a time.
+"""An HTTP/1.1 client connection to a webhook or an aggregated API server, for one request at a time.
 
 `pools.py` creates these connections and reuses them.
 """
@@ -21,12 +21,12 @@ from orchestra.store.objects.extension_client import FailureCause, Headers, Remo
 # The limit for the status line and the headers of a response.
 _HEAD_BYTES_MAX: Final = 256 << 10
 # A response body beyond this size is large. A semaphore limits how many of those are read at the same time.
-_LARGE_BYTES: Final = 256 << 10
+_LARGE_RESPONSE_BYTES: Final = 256 << 10
 # How much is decompressed before yielding to the event loop.
 _DECOMPRESSED_PIECE_BYTES: Final = 1 << 20
 # A request body beyond this size is sent in pieces of this size. A separate task does that, because the
 # server may respond before it has read the whole body.
-_SMALL_BYTES: Final = 128 << 10
+_REQUEST_PIECE_BYTES: Final = 128 << 10
 
 
 class OutboundRequest(NamedTuple):
@@ -48,7 +48,8 @@ class HttpConnection:
 
     `endpoint` is the server's address and port. `transport` carries the encrypted bytes: it is a direct TCP
     connection or, for a server in a pod, a tunnel through the node agent (Orchestra's kubelet) of that pod's
-    node. `tls` is the TLS session on top of `transport`.
+    node. `transport` reads in a background task, so it notices a disconnect even while idle. `tls` is the TLS
+    session on top of it.
     """
 
     def __init__(self, endpoint: ServiceEndpoint, transport: BackgroundConnection, tls: TlsTunnel) -> None:
@@ -81,7 +82,7 @@ class HttpConnection:
             headers.append(("content-length", str(len(request.body))))
         fields = [(name.title().encode(), value.strip().encode(errors="replace")) for name, value in headers]
         head = http.send(h11.Request(method=request.method, target=request.target, headers=fields))
-        if request.read_body is None and len(request.body) <= _SMALL_BYTES:
+        if request.read_body is None and len(request.body) <= _REQUEST_PIECE_BYTES:
             await self.tls.write(head + http.send(h11.Data(request.body)) + http.send(h11.EndOfMessage()))
         else:
             self._sender = asyncio.create_task(self._send(head, request))
@@ -98,8 +99,8 @@ class HttpConnection:
     async def _send(self, head: bytes, request: OutboundRequest) -> None:
         try:
             await self.tls.write(head)
-            for at in range(0, len(request.body), _SMALL_BYTES):
-                await self.tls.write(self._http.send(h11.Data(request.body[at : at + _SMALL_BYTES])))
+            for at in range(0, len(request.body), _REQUEST_PIECE_BYTES):
+                await self.tls.write(self._http.send(h11.Data(request.body[at : at + _REQUEST_PIECE_BYTES])))
             if request.read_body is not None:
                 while data := await request.read_body():
                     await self.tls.write(self._http.send(h11.Data(data)))
@@ -124,7 +125,7 @@ class HttpConnection:
         async with aclosing(self._pieces(limit)) as pieces:
             async for piece in pieces:
                 body += piece
-                if len(body) > _LARGE_BYTES:
+                if len(body) > _LARGE_RESPONSE_BYTES:
                     # A large body grows the heap, so schedule a garbage collection and a release of free
                     # memory to the operating system.
                     release_memory_soon()

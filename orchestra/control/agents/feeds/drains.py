@@ -10,8 +10,8 @@ kube-proxy does. On connecting, it gets a *snapshot* of all EndpointSlices, and 
   endpoint until the pod's replacement is ready. The caller decides which pods are stand-ins.
 - A pod's *drain* is the wait between its deletion and its stop. It has nothing to do with `kubectl drain`.
 - A pod is *drained* when it is no longer listed, and every connected agent has applied the version that
-  unlisted it. It is also drained at its deadline, WAIT_NS_MAX after its drain began. The deadline is later in
-  a large cluster, where the control plane limits the rate at which it sends changes to the agents.
+  unlisted it. It is also drained at its deadline, normally WAIT_NS_MAX after its drain began. A large cluster
+  adds a delay to that, because the control plane limits the rate at which it sends changes to the agents.
 """
 
 import heapq
@@ -64,7 +64,8 @@ class Drains:
 
     def __init__(self) -> None:
         self.version = 0
-        # The most recent version that unlisted a pod. Such a change is sent to the agents with priority.
+        # The most recent version that unlisted a pod. The code that sends changes to the agents reads it, to
+        # give such changes priority.
         self.last_withdrawal = 0
         # By pod uid: in how many slices the pod is ready, plus for how many Services it is a stand-in.
         self._listed: Counter[str] = Counter()
@@ -72,11 +73,11 @@ class Drains:
         self._stand_ins: dict[str, Set[str]] = {}
         # By pod uid: the version that unlisted the pod, oldest first.
         self._unlisted_at: OrderedDict[str, int] = OrderedDict()
-        # By node: the version that its agent has applied, which is -1 before the agent's initial snapshot.
+        # By node: the version that its agent has applied, or -1 until the agent has applied its snapshot.
         self._applied: dict[str, int] = {}
         # By version: how many agents are at exactly that version.
         self._agents_at: Counter[int] = Counter()
-        # The version that every agent has applied.
+        # The highest version that all connected agents have applied.
         self._applied_by_all = 0
         # All terminating pods, drained or not, by uid.
         self._drains: dict[str, _Drain] = {}
@@ -119,13 +120,13 @@ class Drains:
                 del self._listed[uid]
                 self._unlisted_at[uid] = self.last_withdrawal = self.version
         self._forget_unlisted()
-        updated: list[str] = []
+        done_awaiting: list[str] = []
         if self._awaiting_slice:
-            updated = sorted(self._awaiting_slice & (terminating_uids(new) | set(gone)))
-            for uid in updated:
+            done_awaiting = sorted(self._awaiting_slice & (terminating_uids(new) | set(gone)))
+            for uid in done_awaiting:
                 self._drains[uid].awaits_slice = False
-            self._awaiting_slice.difference_update(updated)
-        return self._release([*gone, *updated])
+            self._awaiting_slice.difference_update(done_awaiting)
+        return self._release([*gone, *done_awaiting])
 
     def _forget_unlisted(self) -> None:
         """Drops the oldest entries of `_unlisted_at` beyond UNLISTED_MAX.

@@ -1,9 +1,10 @@
 """The token controller: fills Secrets of the type `kubernetes.io/service-account-token`.
 
 Each such Secret names a ServiceAccount in the annotation `kubernetes.io/service-account.name` (ACCOUNT_NAME).
-The controller adds three things to it: a token, the cluster's CA certificates, and the ServiceAccount's uid
-in the annotation ACCOUNT_UID. The token is valid as long as both objects exist. A Secret stays unchanged if
-it holds a token that Orchestra has not issued, or if its ServiceAccount does not exist yet.
+The controller adds a token, the cluster's CA certificates and the namespace to the Secret's data, and puts
+the ServiceAccount's uid in the annotation ACCOUNT_UID. The token is valid as long as both objects exist. A
+Secret stays unchanged if it holds a token that Orchestra has not issued, or if its ServiceAccount does not
+exist yet.
 """
 
 from typing import Final
@@ -81,15 +82,16 @@ class TokenSecretsReconciler:
         """Fills a Secret, renews it when the CA is rotated, and deletes it when its account is deleted."""
         await self._writes.wait_until_cached(key, self._secrets)
         secret = self._secrets.get(*key)
-        # This is empty if the cluster has no CA.
+        # This is empty until the cluster's CA has been created.
         ca_pem = self._authority.certificates()
         if secret is None or secret.type != TOKEN_TYPE or not ca_pem:
             return DONE
         metadata = secret.metadata
         annotations = secret.metadata.annotations
         token = secret.data.get(service_account_files.TOKEN, b"")
-        # Reads (the signing key's id, the Secret's uid) from the token, without checking its signature. The
-        # result is None if the token is malformed, has another issuer, or is bound to no Secret.
+        # The token contains the id of its signing key and the uid of its Secret. This reads both without
+        # checking the signature, or returns None for a token that is malformed, has another issuer, or is
+        # bound to no Secret.
         key_id_and_uid = unverified_secret_binding(token)
         if token and key_id_and_uid is None:
             return DONE
@@ -115,7 +117,7 @@ class TokenSecretsReconciler:
         annotations[ACCOUNT_UID] = account.metadata.uid
         data[service_account_files.CA_FILE] = ca_pem
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
-        # A token that was not signed with the current key, or is bound to another Secret, is replaced.
+        # Replace the token unless it is signed with the current key, and is bound to this Secret.
         key_id = await self._authority.token_key()
         annotations.pop(_FORMER_ANNOTATION, None)
         binding = unverified_secret_binding(data.get(service_account_files.TOKEN, b""))

@@ -69,7 +69,10 @@ _UNKNOWN: Final = _Size(0, UNBOUNDED)
 
 @dataclass(frozen=True, slots=True)
 class _EntrySizes:
-    """The sizes of the keys and values in a list or map literal. The keys of a list are its indexes."""
+    """The sizes of the keys and values of a list or map that an expression builds.
+
+    The keys of a list are its indexes.
+    """
 
     # "list" or "map".
     kind: str
@@ -89,7 +92,7 @@ class _Estimate:
     # `@keys` and `@values`. As in Kubernetes, the variable's name is ignored when a size is looked up: the
     # fields are always found in the schema of `self`.
     path: tuple[str, ...] = ()
-    # The sizes of the elements of a list or map that is built in the expression, as in `["a"] + ["bc"]`.
+    # For a list or map that is built in the expression, as in `["a"] + ["bc"]`: the sizes of its elements.
     entries: _EntrySizes | None = None
 
     @property
@@ -209,7 +212,7 @@ class _Estimator:
             if node.name == "@target":
                 # For the macro `x.optMap(...)`, our parser stores x in the variable @target, which `result`
                 # reads twice. Kubernetes' parser inserts x itself in both places. To get the same cost, count
-                # x twice, and subtract 1 for each read of the variable.
+                # x twice, and subtract the cost of the two reads of @target, which is 1 each.
                 cost = 2 * start_estimate.cost + result_estimate.cost - 2
             return _Estimate(cost, result_estimate.size, (), result_estimate.entries)
         entries = range_estimate.entries
@@ -271,23 +274,25 @@ class _Estimator:
         """Returns the cost of a call without its arguments, and the size of its result if that is known."""
         if not parts:
             return 1, None
-        kind = overload.params[0].kind
+        first_param_kind = overload.params[0].kind
         first = parts[0]
         last = parts[-1]
         match node.name:
-            case "_+_" if kind in (*_STRING_KINDS, "list"):
+            case "_+_" if first_param_kind in (*_STRING_KINDS, "list"):
                 size = _Size(
                     first.bounds.min_size + last.bounds.min_size,
                     min(first.max_size + last.max_size, UNBOUNDED),
                 )
-                return 1 if kind == "list" else scan_cost_of(size.max_size), size
+                return 1 if first_param_kind == "list" else scan_cost_of(size.max_size), size
             case "_==_" if (
                 node.args[0].type == node.args[1].type and node.args[0].type.name in _EQUALITY_COSTS
             ):
                 return _EQUALITY_COSTS[node.args[0].type.name], None
             case "_==_" if node.args[0].type.name == node.args[1].type.name == "kubernetes.URL":
                 return scan_cost_of((last.size or _ONE).max_size), None
-            case name if name in ("_==_", "_!=_") or (name in _ORDERINGS and kind in _STRING_KINDS):
+            case name if name in ("_==_", "_!=_") or (
+                name in _ORDERINGS and first_param_kind in _STRING_KINDS
+            ):
                 return scan_cost_of(min(first.max_size, last.max_size)), None
             case "@in" if overload.params[1].kind == "list":
                 return last.max_size, None
@@ -314,7 +319,7 @@ def _estimate_string_function(
     node: ExprNode, overload: Overload, parts: list[_Estimate]
 ) -> tuple[int, _Size | None] | None:
     """Returns the cost and result size of a function on strings, or None if it has no special formula."""
-    kind = overload.params[0].kind
+    first_param_kind = overload.params[0].kind
     first = parts[0]
     last = parts[-1]
     scan_cost = scan_cost_of(first.max_size)
@@ -323,11 +328,11 @@ def _estimate_string_function(
             return scan_cost, first.bounds
         case "format" | "cidr" | "isIP" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver":
             return scan_cost, None
-        case "ip" if kind == "string":
+        case "ip" if first_param_kind == "string":
             return scan_cost, None
-        case "bytes" if kind == "string":
+        case "bytes" if first_param_kind == "string":
             return scan_cost, _up_to(first.max_size * 4)
-        case "string" if kind == "bytes":
+        case "string" if first_param_kind == "bytes":
             return scan_cost, _up_to(first.max_size)
         case "strings.quote":
             return scan_cost, _up_to(first.max_size * 2 + 2)
@@ -361,7 +366,8 @@ def _estimate_string_function(
             # 4 and 7 are Kubernetes' fixed costs for the comparison itself.
             return parse_cost + (4 if node.name == "containsIP" else 7), None
         case "validate":
-            # Kubernetes assumes a regular expression of 128 characters, at a cost of 0.25 each.
+            # This is the method of a named format, as in `format.dns1123Label().validate(text)`. Kubernetes
+            # assumes a regular expression of 128 characters, at a cost of 0.25 each.
             return scan_cost_of(last.max_size) * 32, None
         case "fieldSelector" | "labelSelector":
             return selector_cost(last.max_size), None

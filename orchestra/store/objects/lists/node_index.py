@@ -1,10 +1,10 @@
 """An index of the keys of pods by their node, so that listing one node's pods does not read all pods.
 
-`lister.py` uses it for lists with the field selector `spec.nodeName`. A DaemonSet's pod often makes such a
-list request when it starts. Without the index, each of these requests, one per node, would read all pods.
+`lister.py` uses it for lists with the field selector `spec.nodeName`. Programs that run as DaemonSets often
+list their own node's pods when they start. Without the index, that would read all pods once for each node.
 
-The key-value store has etcd's data model and calls. `GuardedStore` wraps it to add a deadline to each call,
-and `as_api_errors` converts its errors to those of the API.
+The key-value store is Orchestra's own, which has etcd's data model and calls, or an external etcd.
+`GuardedStore` wraps it to add a deadline to each call, and `as_api_errors` converts its errors to API errors.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ NODE_FIELD: Final = "spec.nodeName"
 # in the background, and lists scan in the meantime.
 INLINE_BUILD_PODS_MAX: Final = 1000
 # `_read_all` may yield to the event loop after this many keys.
-_STEP_KEYS: Final = 100
+_KEYS_PER_YIELD: Final = 100
 # The node name under which undecodable pods are indexed. They could be on any node, so every lookup has them.
 _DAMAGED: Final = "?"
 
@@ -134,13 +134,13 @@ class NodeIndex:
         return True
 
     async def _read_all(self) -> None:
-        """Compares the index with all pods, and decodes those that have changed."""
+        """Brings the index up to date by reading all pods. It decodes only those that have changed."""
         result = await self._store.range(Range(*self._range))
         self._partial_revision = result.revision
         gone = self._nodes.copy()
-        for first in range(0, len(result.kvs), _STEP_KEYS):
+        for first in range(0, len(result.kvs), _KEYS_PER_YIELD):
             await yield_if_due(for_response=self._building is None)
-            for kv in result.kvs[first : first + _STEP_KEYS]:
+            for kv in result.kvs[first : first + _KEYS_PER_YIELD]:
                 if gone.pop(kv.key, None) is None or kv.mod_revision > self._revision:
                     self._put(kv)
         for key in gone:

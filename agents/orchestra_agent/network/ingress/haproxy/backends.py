@@ -7,7 +7,7 @@ routes.map, which lead from a request to a backend's key. HAProxy stores the res
 variable txn.to.
 
 Orchestra can scale an idle workload to zero pods. The node agent then holds the requests for its Service
-until a pod is ready, and releases them back to HAProxy (see `request_holder.py` in the package above).
+until a pod is ready. It then "releases" them: it sends them to HAProxy again (see `../request_holder.py`).
 """
 
 import base64
@@ -49,10 +49,10 @@ GRPC_ERRORS: Final = (502, 503, 504)
 HELD = "held"
 # The name of the frontend, and of its socket, to which the agent hands released requests.
 RELEASED = "released"
-# The configuration of a backend for released requests, which pass through HAProxy a second time. It needs no
-# timeout, because that of the first pass is still running. The `description` line only makes the text unique:
-# a rule that disables its timeout would otherwise get the same text, and share this backend.
-_RELEASED_RULES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
+# The configuration of a backend for released requests, which pass through HAProxy a second time. Its timeout
+# is disabled, because that of the first pass is still running. The `description` line only makes the text
+# unique: a rule that disables its timeout would otherwise get the same text, and share this backend.
+_RELEASED_DIRECTIVES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
 _USUAL_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"[-\w.:\[\]]{1,300}", re.ASCII)
 
@@ -102,7 +102,7 @@ def forwarding_backend(rule: routes.Rule, backend: routes.Backend) -> BackendSpe
 
 def released_backend(service: ServicePort, protocol: int) -> BackendSpec:
     """Returns the backend for requests that the agent has held. Their rule's filters are already applied."""
-    return BackendSpec(_RELEASED_RULES, service, protocol)
+    return BackendSpec(_RELEASED_DIRECTIVES, service, protocol)
 
 
 def is_grpc(backend: BackendSpec) -> bool:
@@ -229,7 +229,11 @@ NOT_FOUND: Final = BackendSpec(section(["http-request deny deny_status 404"]))
 # A running HAProxy cannot get new backends, so each configuration has unused ones that new routes can take
 # without a reload. This is their minimum number, by `BackendSpec.rules`: for plain forwarding, for gRPC, and
 # for released requests.
-MIN_SPARE_BACKENDS: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8, _RELEASED_RULES: 16}
+MIN_SPARE_BACKENDS: Final = {
+    "": 64,
+    section(_grpc_errors(routes.Rule(grpc=True))): 8,
+    _RELEASED_DIRECTIVES: 16,
+}
 
 
 def permanent_backends(fronts: Iterable[routes.Front]) -> list[BackendSpec]:
@@ -240,6 +244,7 @@ def permanent_backends(fronts: Iterable[routes.Front]) -> list[BackendSpec]:
     to_https = [
         routes.Rule(redirect=routes.Redirect(status=each, scheme="https")) for each in (301, 302, 308)
     ]
+    # A redirect to HTTPS gets a different text on a node that listens on substitute ports, such as 8443.
     moved = [front for front in fronts if front.moved_ports and not front.tls]
     return [
         NOT_FOUND,

@@ -28,7 +28,7 @@ _PATTERN: Final = re.compile(
 
 
 class ConfigChecker:
-    """Runs `haproxy -c` on configurations that have one section for each thing to check.
+    """Runs `haproxy -c` on a configuration with a backend per snippet and a frontend per certificate.
 
     `folder` has HAProxy's configuration, `program` is the command that runs HAProxy, and `version` is its
     major and minor version.
@@ -38,8 +38,9 @@ class ConfigChecker:
         # The temporary folder for the files of a check: check.cfg and the files that it refers to.
         self._scratch = folder / "check"
         # HAProxy's working directory during a check. It has a symbolic link to each file in `_scratch`.
-        # `_scratch` itself cannot be the working directory: `folder` is a link to a volume of HAProxy's pod,
-        # which may be in another mount namespace. getcwd(3), which HAProxy calls, fails in such a directory.
+        # `_scratch` itself cannot be the working directory. HAProxy runs in a pod, and `folder` may lead
+        # through /proc to that pod's volume in another mount namespace. HAProxy calls getcwd(3), which fails
+        # in such a directory.
         self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
         # Each checked configuration begins with the same `global` and `defaults` sections as the running

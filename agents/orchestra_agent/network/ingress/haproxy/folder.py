@@ -1,7 +1,8 @@
 """Reads and writes the folder with the ingress proxy's HAProxy configuration. `proxy.py` calls it.
 
 The agent (the node daemon, like the kubelet) configures a HAProxy that serves Ingresses, and that keeps
-running when the agent restarts. The *next agent* is the agent after a restart, an *earlier agent* before one.
+running when the agent restarts. The *next agent* is the agent's process after a future restart, and an
+*earlier agent* is its process before a past restart.
 
 Each state of the configuration (a `ProxyState`) has a random id, its stamp, and a subfolder named after that
 stamp. The symbolic link `current` points to the newest subfolder. HAProxy makes that its working directory
@@ -50,7 +51,7 @@ class ConfigFolder:
         self._version = version
         # The content of each file in `current`. Unchanged files are hard-linked and not written again.
         self._files: Mapping[str, str] = {}
-        # The digest of each certificate file.
+        # The digest of each certificate file that is on disk, by its path.
         self._pems: Mapping[str, str] = {}
 
     def load(self) -> tuple[str, ProxyState, dict[str, Pem]] | None:
@@ -85,22 +86,22 @@ class ConfigFolder:
         """Makes a state the current one, atomically and durably. Raises: OSError."""
         new = self._path / (_PREFIX + stamp)
         contents = render_files(state, stamp, self._version)
-        earlier_files = self._files
-        earlier_pems = self._pems
+        files_on_disk = self._files
+        digests_on_disk = self._pems
         # If this write fails, the next one must not rely on any existing file.
         self._files = {}
         self._pems = {}
         shutil.rmtree(new, ignore_errors=True)
         new.mkdir(mode=0o750)
         try:
-            changed = [file for file, pem in pems.items() if earlier_pems.get(file) != pem.digest]
+            changed = [file for file, pem in pems.items() if digests_on_disk.get(file) != pem.digest]
             for file in changed:
                 write_private(new / "unfinished", pems[file].content, durably=True)
                 os.replace(new / "unfinished", new / file)
             if changed:
                 sync_directory(self._path / "certificates")
             for name, text in contents.items():
-                if earlier_files.get(name) == text:
+                if files_on_disk.get(name) == text:
                     os.link(self.current / name, new / name)
                 else:
                     write_private(new / name, _encoded(text), durably=True)
@@ -122,8 +123,8 @@ class ConfigFolder:
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
         # Delete the sockets that HAProxy no longer uses. "admin" and "master" are its control sockets. Each
-        # frontend listens on a socket that is named after it. RELEASED names an extra frontend: the agent
-        # holds the requests for a Service that has no pods, and passes them to it once a pod has started.
+        # frontend listens on a socket that is named after it. RELEASED names one more frontend. It receives
+        # the requests that the agent has held back while their Service was scaled to zero.
         self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:

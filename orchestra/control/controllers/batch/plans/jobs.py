@@ -59,7 +59,7 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     tally = job_counts.tally_of(job, pods)
     active = [pod for pod in pods if is_active(pod)]
     terminating = [pod for pod in pods if is_deleting(pod) and not has_ended(pod)]
-    # `new_endings` are the pods that have ended, and that the status does not list yet.
+    # `new_endings` are the pods that have ended, and that the Job's status has not recorded yet.
     updated_streak = streak.after(tally.new_endings, now)
     step = JobPlan(copy_of(job.status), updated_streak)
     status = step.status
@@ -68,7 +68,8 @@ def plan(job: batch.Job, pods: Sequence[core.Pod], streak: FailureStreak, now: i
     # The outcome is the Job's success or failure, or None while that is undecided.
     outcome = decide_outcome(job, tally, active, is_past_deadline=deadline is not None and now >= deadline)
     # This updates the counts in `status`, and returns the pods whose finalizer can be removed. With
-    # `may_retry` and backoffLimitPerIndex, an index's last failed pod keeps it until the pod is replaced.
+    # `may_retry` and backoffLimitPerIndex, an index's last failed pod keeps its finalizer until the index has
+    # a new pod.
     step.untrack = job_counts.write_tally(job, tally, status, may_retry=outcome is None)
     if outcome is None:
         if deadline is not None:
