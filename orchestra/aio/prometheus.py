@@ -99,8 +99,9 @@ def add_process_metrics(metrics: Metrics) -> None:
 async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> AsyncIterator[int]:
     """Serves GET /metrics at the address `listen` (HOST:PORT) during the `with` block, and yields the port.
 
-    `read` collects the metrics, and is called once for each scrape. At most 8 scrapes run at once, each for
-    at most ten seconds.
+    `read` collects the metrics, and is called once for each scrape. A client has 5 seconds to send its
+    request. At most 8 responses are built and sent at once, each within 10 seconds.
+
     Raises: OrchestraError if it cannot listen on the address, UsageError for an invalid one.
     """
     check_address(listen)

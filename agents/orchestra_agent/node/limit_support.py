@@ -13,16 +13,16 @@ from orchestra.pb import core
 from orchestra_agent.runtime.contract import ControlGroups, ResourceLimits
 
 # The file with the kernel command line on a Raspberry Pi: first on newer systems, then on older ones.
-_COMMAND_LINES: Final = ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
-_PARAMETERS: Final = "cgroup_enable=memory cgroup_memory=1"
+_COMMAND_LINE_FILES: Final = ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
+_KERNEL_PARAMETERS: Final = "cgroup_enable=memory cgroup_memory=1"
 
 
-def remedy(missing_controllers: Sequence[str], proc_cgroups: str, command_line: str, file: str) -> str:
+def remedy(missing_controllers: Sequence[str], proc_cgroups: str, command_line: str, boot_file: str) -> str:
     """Returns advice on enabling the memory controller if the kernel has it disabled, and otherwise "".
 
     `missing_controllers` are the controllers that this node cannot use. `proc_cgroups` and `command_line` are
-    the texts of /proc/cgroups and /proc/cmdline. `file` is the Raspberry Pi's file with the command line. It
-    is "" on other machines.
+    the texts of /proc/cgroups and /proc/cmdline. `boot_file` is the path of a Raspberry Pi's cmdline.txt, and
+    "" on other machines.
     """
     # The columns are: name, hierarchy, number of cgroups, enabled.
     rows = [line.split() for line in proc_cgroups.splitlines()]
@@ -31,23 +31,23 @@ def remedy(missing_controllers: Sequence[str], proc_cgroups: str, command_line: 
         word.startswith("cgroup_disable=") and "memory" in word.partition("=")[2].split(",")
         for word in command_line.split()
     )
-    is_raspberry_pi = bool(file)
+    is_raspberry_pi = bool(boot_file)
     # Newer kernels omit disabled controllers from /proc/cgroups. If "memory" is absent, it counts as disabled
     # if the command line says so, or on a Raspberry Pi, where that is the default.
     is_disabled = enabled["memory"] == "0" if "memory" in enabled else is_disabled_by_flag or is_raspberry_pi
     if "memory" not in missing_controllers or not is_disabled:
         return ""
-    where = f"the line in {file}" if file else "the kernel's command line"
-    return f"the kernel's memory controller is disabled: add {_PARAMETERS} to {where}, and reboot"
+    where = f"the line in {boot_file}" if boot_file else "the kernel's command line"
+    return f"the kernel's memory controller is disabled: add {_KERNEL_PARAMETERS} to {where}, and reboot"
 
 
 def why_not_enforced(groups: ControlGroups) -> str:
     """Returns why this node does not enforce some limits, and how to fix it."""
-    file = next((path for path in _COMMAND_LINES if Path(path).exists()), "")
+    boot_file = next((path for path in _COMMAND_LINE_FILES if Path(path).exists()), "")
     proc_cgroups = _read("/proc/cgroups")
     command_line = _read("/proc/cmdline")
-    explanation_from_runtime = groups.missing
-    return remedy(groups.missing_controllers, proc_cgroups, command_line, file) or explanation_from_runtime
+    runtime_explanation = groups.missing
+    return remedy(groups.missing_controllers, proc_cgroups, command_line, boot_file) or runtime_explanation
 
 
 def _read(path: str) -> str:

@@ -1,7 +1,8 @@
 """Builds a gRPC service's server methods and its client stub from its protobuf descriptor.
 
-This replaces the code that grpcio-tools would generate, which imports grpcio. `Channel`, `Call` and `Context`
-are Orchestra's counterparts of `Channel`, `Call` and `ServicerContext` in `grpc.aio`.
+The code that grpcio-tools would generate needs grpcio. This module also works with Orchestra's own gRPC
+implementation. `Channel`, `Call` and `Context` are the counterparts of `Channel`, `Call` and
+`ServicerContext` in `grpc.aio`.
 """
 
 from collections.abc import Awaitable, Callable

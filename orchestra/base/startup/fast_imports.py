@@ -52,7 +52,7 @@ class _CachedLoader(SourceFileLoader):
 
 
 def _read(path: str) -> bytes:
-    """Returns a file's content in two thirds of the time that `open` needs."""
+    """Returns a file's content. This takes a third less time than reading it with the built-in `open`."""
     descriptor = os.open(path, _READ_FLAGS)
     try:
         return os.read(descriptor, os.fstat(descriptor).st_size)

@@ -52,7 +52,7 @@ def run_agent_command(session: Session) -> int:
         from orchestra_agent.network.rootless import user_namespace
 
         options = sources.read().options
-        # -v is the verbosity. A reset logs as if it were one higher.
+        # Raise the verbosity of -v by one level for a reset.
         logging.configure(options.v + 1)
         # A rootless agent's pods create files under subordinate uids, which can be deleted only from within
         # a user namespace that maps those uids. This enters one, and does nothing for root.
@@ -70,9 +70,9 @@ def run_agent_command(session: Session) -> int:
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 
-    # A master on this machine trusts local processes of root or of its own Unix user without credentials. But
-    # the agent also opens connections on behalf of other users, as for port-forward. So it tags its process
-    # as a relay, from which a master does require credentials.
+    # A master on this machine requires no credentials from local processes of root or of its own Unix user.
+    # But the agent also opens connections for other users, as for port-forward, and they must not inherit
+    # that trust. This call marks the agent's process, so that a master requires credentials from it.
     tag_as_relay(is_relay=True)
     if os.geteuid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
@@ -147,7 +147,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         registries=Path(options.registries).absolute(),
         manifest_dir=Path(options.manifest_dir).absolute() if options.manifest_dir else None,
         join=join,
-        # Without a join string, request the node's certificate anyway if all masters have loopback addresses.
+        # Without a join string, still request a certificate if all masters are at loopback addresses.
         joins_locally=True,
         reboot_command=_reboot_command(options),
         port_range=_port_range(options.port_range),
@@ -188,7 +188,7 @@ def _join_string(options: Any, given_flags: set[str]) -> JoinString | None:
 def _masters(options: Any, given_flags: set[str], join: JoinString | None) -> Sequence[str]:
     """Returns the masters' addresses: from --master, else the join string, else the agent's last run.
 
-    A node that joined without a token, at the default address of --master, keeps using that address.
+    The last run's addresses are not used if the node joined without a token at the default of --master.
     """
     from orchestra_agent.masters.identity.files import IdentityFiles
 
@@ -336,8 +336,8 @@ FLAGS = (
     ),
     Flag(
         "node-log-dir",
-        "Where log shippers find containers' logs, in pods/ and containers/: a folder, perhaps "
-        "relative to the data directory, or none (default: /var/log for an installed agent, else none).",
+        "The folder for log collectors, with the subfolders pods/ and containers/, or none. A relative "
+        "path starts at the data directory (default: /var/log for an installed agent, else none).",
     ),
     Flag("address", "The node's address (default: the local address of its connection to the master)."),
     Flag(
@@ -375,7 +375,8 @@ FLAGS = (
     REGISTRIES,
     Flag(
         "join",
-        "The string of `orchestra token create` (else $ORCHESTRA_JOIN). Only the first start needs it.",
+        "The join string that `orchestra token create` prints (default: $ORCHESTRA_JOIN). It is not needed "
+        "again once the node has joined.",
         check=parse_join_string,
     ),
     Flag("token", "The same as --join."),

@@ -98,7 +98,7 @@ class ConnectionTarget:
     version: int = 0
     # The Service through which the connection arrives, if any.
     service: core.Service | None = field(default=None, compare=False)
-    # The node and the port that the client connects to, for a node port or a hostPort.
+    # For a node port or a hostPort: the node and the port that the client connects to, before translation.
     entry: tuple[TrafficEndpoint, int] | None = None
 
 
@@ -187,8 +187,8 @@ def _end_of(cluster: ReachabilityReader, pod: core.Pod, *, is_source: bool) -> T
     node = cluster.nodes.get(pod.spec.nodeName)
     if not pod.spec.hostNetwork and (not status.podIP or status.podIP != status.hostIP):
         return pod_endpoint(pod)
-    # The ingress proxy appears in the API as a mirror pod with PROXY_LABELS. Although it is in the node's
-    # network, it connects from an address of its own, so policies can select it as a source.
+    # The ingress proxy appears in the API as a mirror pod with PROXY_LABELS. It runs in the node's network,
+    # but connects from the last address of the node's pod CIDR, so policies can select it as a source.
     is_mirror_pod = bool(mirrored_hash(pod))
     if is_source and is_mirror_pod and PROXY_LABELS.items() <= dict(pod.metadata.labels).items():
         # `proxy_and_dns_endpoints` yields the proxy's end first.
@@ -276,8 +276,8 @@ async def _service_targets(
     """Returns a target for each endpoint that gets the connections to a Service's port."""
     meta = service.metadata
     client = cluster.session.client
-    # The nodes' built-in DNS servers answer for the Service kube-dns, unless a user has given it a selector
-    # or changed its built-in labels.
+    # The nodes' built-in DNS servers answer for the Service kube-dns, unless a user has taken it over by
+    # adding a selector or by changing the labels that Orchestra created it with.
     if (meta.namespace, meta.name) == DNS_SERVICE and is_served_by_nodes(service):
         return [ConnectionTarget(DNS_ENDPOINT, port.protocol, port.port, version)]
     # SERVICE_NAME is the label by which an EndpointSlice names its Service.

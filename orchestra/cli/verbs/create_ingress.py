@@ -74,7 +74,7 @@ async def _create_ingress(session: Session) -> int:
     ingress.metadata.annotations.update(generated.annotations(options.annotation))
     if class_name := getattr(options, "class"):
         ingress.spec.ingressClassName = class_name
-    # `create` sends the Ingress to the server and prints a line about it. `finish` prints the object for -o.
+    # `create` sends the Ingress to the server. `finish` prints the resulting object if --output asks for it.
     await printer.create(ingress)
     printer.finish()
     return 0

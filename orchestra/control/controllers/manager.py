@@ -85,8 +85,7 @@ class ControllerGroup:
         why_unplaced: checks whether pods could follow their volume to another node. It is called as
             `(pods, node, pods already there)`, and returns why they do not fit, or "" if they do.
 
-    `api_endpoints`, `authority` and `run_commands` are None if no API is served. The controllers that need
-    them are then left out.
+    If `api_endpoints`, `authority` or `run_commands` is None, the controllers that need it are left out.
     """
 
     def __init__(
@@ -103,7 +102,7 @@ class ControllerGroup:
         why_unplaced: WhyUnplaced = lambda pods, node, present: "",
     ) -> None:
         settings = settings or ControllerSettings()
-        # `PodLoads` holds the CPU and memory usage that the agents report for autoscaled pods.
+        # `PodLoads` holds pods' CPU and memory usage, which the agents report for HorizontalPodAutoscalers.
         self.context = context = ControllerContext(
             objects, informers, liveness, recorder, clock, settings, PodLoads(clock)
         )
@@ -129,8 +128,8 @@ class ControllerGroup:
             Controller("node-lifecycle", self.nodes, 4 * workers),
             # `evictions` is the reconciler that deletes the pods of tainted nodes.
             Controller("taint-eviction", self.nodes.evictions, workers),
-            # When many nodes are lost at once, their names are added to `cut_off`. This controller treats the
-            # pods of those nodes as not ready, without waiting for each pod's status to be updated.
+            # When many nodes are lost at once, `cut_off` has their names. This controller then treats their
+            # pods as not ready, without waiting for each pod's status to be updated.
             Controller(
                 "endpointslice",
                 EndpointSlicesReconciler(context, self.scale_to_zero_index, self.nodes.cut_off),
@@ -199,6 +198,7 @@ class ControllerGroup:
             )
         if api_endpoints is not None:
             self.controllers += (
+                # "api-service" maintains the Service `kubernetes`, and is unrelated to APIService objects.
                 Controller("api-service", KubernetesServiceReconciler(context, api_endpoints), 1),
                 # Creates the Service kube-dns, whose queries the agents answer.
                 Controller("dns-service", DnsServiceReconciler(context), 1),

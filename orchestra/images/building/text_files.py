@@ -1,4 +1,4 @@
-"""Reads the text files that control an image build, in whatever encoding an editor or a shell has saved them.
+"""Reads the text files that control an image build, whether they are saved as UTF-8, UTF-16 or UTF-32.
 
 These are ignore files (such as .dockerignore), Dockerfiles, Procfiles and pip's requirements files. On
 Windows they are often in UTF-16.

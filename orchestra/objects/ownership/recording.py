@@ -87,8 +87,8 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
 def pack_kept_by_internal_status_write(old: ApiObject) -> bytes | None:
     """Returns the object's pack if an internal write of its status leaves the pack unchanged, or else None.
 
-    Most writes in a cluster are internal status writes, so to save time they get no entry. But if a manager
-    owns a field of the status, they are recorded after all, since they may take that field from the manager.
+    Most writes in a cluster are internal status writes, so to save time they get no entry. But if the object
+    has an entry for the status subresource, they are recorded, since they may take fields from its owner.
     """
     live = packing.pack_of(old.metadata)
     return live if _has_no_status_owner[live] else None
@@ -97,7 +97,7 @@ def pack_kept_by_internal_status_write(old: ApiObject) -> bytes | None:
 def _check_no_status_owner(pack: bytes) -> tuple[bool, int]:
     """Returns whether a pack has entries but none for the status subresource, and the pack's length."""
     entries = packing.unpacked(pack)
-    # `entries` is also empty for a corrupt pack, which the caller must not keep.
+    # `entries` is also empty for a corrupt pack. The result is then false, so that such a pack is not kept.
     return bool(entries) and not any(owner.subresource == "status" for owner in entries), len(pack)
 
 
@@ -153,25 +153,25 @@ def _pack_of_create(scope: WriteScope, new: ApiObject) -> bytes:
     for name in UNOWNED:
         nameless.metadata.ClearField(name)
     # The reference is weak so that the cache does not keep the schema of a deleted CustomResourceDefinition.
-    pack = _first_packs[
+    pack = _create_packs[
         scope.manager, ref(scope.form), type(new), nameless.SerializeToString(deterministic=True)
     ]
     return packing.with_time(pack, scope.seconds)
 
 
-def _first_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
-    """Computes the pack of a new object without times, and its size for the cache.
+def _compute_create_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
+    """Computes the pack of a new object, with times of 0. Also returns the size of the cache entry in bytes.
 
     The key has the manager, a weak reference to the form, the message class, and the serialized object.
     """
     manager, form, message, data = key
-    # `form_of` is needed only for existing entries, which may be in other API versions. There are none here.
+    # `form_of` finds the form for the API version of an existing entry. A new object has no entries.
     scope = WriteScope(manager, form(), subresource="", seconds=0, form_of=lambda _: None)
     pack = packing.packed(entries_after_update(scope, {}, None, message.FromString(data)))
     return pack, len(data) + len(pack)
 
 
-_first_packs: Final = Memo(_first_pack, bytes_max=256 << 10)
+_create_packs: Final = Memo(_compute_create_pack, bytes_max=256 << 10)
 
 
 def _check_size(obj: ApiObject, pack: bytes) -> bytes:

@@ -30,7 +30,7 @@ class _DictWithDuplicates(dict[str, Any]):
 def load_json(data: bytes, subject: str, values_max: int = DOCUMENT_VALUES_MAX) -> tuple[Any, list[TreePath]]:
     """Returns the parsed value, and the paths of its duplicate keys. `subject` names the text in errors.
 
-    A path is a tuple of keys and list indexes. The first PROBLEMS_MAX paths are returned, sorted by length.
+    A path is a tuple of keys and list indexes. At most 100 (PROBLEMS_MAX) are returned, sorted by length.
 
     Raises: NotJson, and BadRequest beyond DEPTH_MAX levels or `values_max` values.
     """

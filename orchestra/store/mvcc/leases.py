@@ -4,11 +4,11 @@ A `Lease` is part of the replicated state. Its deadline is not: only the Raft le
 own monotonic clock, in a component called the "lessor". When a deadline passes, the lessor proposes a Raft
 log entry that ends the lease.
 
-A new leader sets each deadline from the lease's replicated `remaining_seconds`. That field begins as the full
-time to live. So that a change of leader does not extend a long lease by much, the lessor lowers the field to
-the time that is really left, if that is at least a minute less. It checks this after any lease has expired,
-and when it shuts down. The next renewal then resets the field to the full time to live. Other renewals only
-move the deadline.
+A new leader sets each deadline from the lease's replicated `remaining_seconds`, which begins as the full time
+to live. So that a change of leader does not extend a long lease by much, the lessor lowers that field to the
+time that is really left, if that is at least a minute less. It does so only when some lease has just expired,
+and when it shuts down, so that an idle store writes nothing. A renewal moves the deadline, and writes to the
+Raft log only if it has to raise a lowered `remaining_seconds` to the full time to live again.
 """
 
 from collections.abc import Iterable, Sequence

@@ -55,7 +55,7 @@ class DnsServer:
         loop = asyncio.get_running_loop()
         with udp, tcp:
             async with self._serving:
-                # The server skips this address if `resolv_conf` lists it, so that it never asks itself.
+                # No query is forwarded to this address, even if `resolv_conf` lists it, to avoid a loop.
                 own_address = udp.getsockname()[0]
                 udp_server = UdpServer(udp, self.replies, partial(self._respond, own_address, is_tcp=False))
                 loop.add_reader(udp.fileno(), udp_server.read)
@@ -78,8 +78,8 @@ class DnsServer:
         """Returns a query's reply, a task for it if a resolver must be asked, or b"" to send nothing."""
         # `UdpServer` looks in the cache itself, so only TCP queries are looked up here.
         if is_tcp:
-            # Cached queries and replies omit their first two bytes, the message id. The one-element tuple
-            # keeps this key apart from UDP's, which is plain bytes, since a UDP reply may have to be shorter.
+            # Cached queries and replies omit their first two bytes, the message id. The same query may get a
+            # truncated reply over UDP. So TCP's cache key is a one-element tuple, and UDP's is plain bytes.
             cached = self.replies.by_query.get((query[2:],))
             if cached:
                 return query[:2] + cached

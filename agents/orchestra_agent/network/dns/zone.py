@@ -5,7 +5,7 @@ copy of all Services and EndpointSlices, in which a Service's key is (namespace,
 of a DNS name's labels, and a *packed* IP address is its 4 or 16 bytes.
 
 The caller caches replies. So each answer comes with its *dependency*, which names the data that it was built
-from: a Service's key, a namespace, a packed IP address, or None if no Service affects it. `service_changed`
+from: a Service's key, a namespace, a packed IP address, or None if it needs no Service. `service_changed`
 returns the dependencies that a change affects, and the caller drops the cached replies that have one of them.
 
 Source: Kubernetes DNS-Based Service Discovery (kubernetes/dns, docs/specification.md); RFC 2308.
@@ -35,8 +35,8 @@ TTL_S: Final = 5
 _SCHEMA_VERSION: Final = b"1.1.0"
 # This server's own name is ns.dns.DOMAIN.
 _NAME_SERVER: Final = (b"ns", b"dns")
-# "orchestra.cluster", a name of the API servers. It is the host in the issuer URL of ServiceAccount tokens,
-# from which verifiers fetch the signing keys. So it resolves like the Service default/kubernetes.
+# "orchestra.cluster", the host in the issuer URL of ServiceAccount tokens. A program that verifies a token
+# fetches the public keys from that URL, so the name resolves to the API's Service, default/kubernetes.
 _ISSUER: Final = parse_name(CLUSTER_TLS_NAME)
 # The record type for a packed address of each length.
 _TYPE_BY_LENGTH: Final = {4: QTYPE.A, 16: QTYPE.AAAA}
@@ -55,8 +55,8 @@ class Zone:
 
     def __init__(self, catalog: ServiceCatalog, network: wire.ClusterNetwork, own_address: str) -> None:
         self._catalog = catalog
-        # Looks up a Service's ready endpoints by host name (`hosts_of`), and the (Service, host name) pairs
-        # that have an IP address (`owners`).
+        # `hosts_of(key)` returns a Service's ready endpoints by host name. `owners(address)` returns the
+        # (Service key, host name) pairs that resolve to that address.
         self._hosts = HostIndex(catalog)
         self._domain = parse_name(network.domain or DEFAULT_DOMAIN)
         self._ranges = [
@@ -102,6 +102,7 @@ class Zone:
             found = _answer_with_type(pointers, type_) if pointers else _NXDOMAIN
         else:
             return None, None
+        # SERVFAIL is a constant DnsAnswer, like _NXDOMAIN.
         if found is SERVFAIL:
             return found, dependency
         # A negative answer has an SOA record for the top of the zone (`apex`), so that clients can cache it.

@@ -3,7 +3,8 @@
 There are two kinds. A hostPort is a fixed port from a pod's manifest. A *reservation* exists only in
 Orchestra, which can also run on nodes where pods get no IP addresses of their own. There the node agent
 (Orchestra's kubelet) chooses a free port of the node from `--port-range` for each containerPort without a
-hostPort. The container learns its port from the environment variable PORT.
+hostPort. The container learns the choice from the environment: PORT for its first port, and PORT_<NAME> for
+each named one.
 
 Several agents may share a machine, as in the local cluster of `orchestra up`. So a reservation is an abstract
 Unix socket with the port in its name: only one process can bind it, and it is freed when that process exits.
@@ -85,7 +86,7 @@ class PortReservations:
     def add_host_port(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:
         """Records that a pod uses a hostPort. The address "" stands for all addresses.
 
-        `running` means that the pod already ran before the agent restarted. Conflicts are then ignored.
+        `running` is for a pod that a restarted agent finds still running. Its conflicts are ignored.
 
         Raises: HostPortTaken, or HostPortTerminating if all conflicting pods are terminating.
         """
@@ -124,7 +125,7 @@ class PortReservations:
     def reserve(self, address: str, protocol: str = "TCP", wanted: int = 0) -> int:
         """Reserves and returns a port that no program uses and no agent has reserved.
 
-        It tries `wanted` first, unless that is 0. Raises: NoFreePort.
+        It tries the port `wanted` first, unless that is 0, and then the range. Raises: NoFreePort.
         """
         host_ports = {port for _, _, port in self._host_ports}
         for port in itertools.chain([wanted] if wanted else [], self._candidates()):

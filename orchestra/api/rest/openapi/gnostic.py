@@ -30,12 +30,12 @@ class V2ProtobufWriter(V2JsonWriter):
 
     A part is some of the entries of the document's `paths`, or of its `definitions`. The argument `members`
     has these entries as (name, JSON value) pairs, with None wherever the caller may pause. A None is encoded
-    as b"". `is_first` is unused here: the base class needs it to put commas between the parts.
+    as b"". `is_first` is ignored: only JSON needs it, to put commas between the parts.
     """
 
     def definitions(self) -> Definitions:
-        """Returns an object that records which schemas the paths refer to, and produces their definitions."""
-        # `major` is the OpenAPI version. `encode` is applied to the schemas of custom kinds.
+        """Returns a collector of the schemas that the paths refer to, for the document's `definitions`."""
+        # `major` is the OpenAPI version. `encode` is applied to custom kinds' schemas, the innermost first.
         return Definitions(major=2, encode=_schema_in_steps)
 
     def encode_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
@@ -45,7 +45,10 @@ class V2ProtobufWriter(V2JsonWriter):
         return (_field(1, _named(each[0], _schema(each[1]))) if each else b"" for each in members)
 
     def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:
-        """Returns the bytes before the paths, between the paths and the definitions, and at the end."""
+        """Returns the bytes before the paths, between the paths and the definitions, and at the end.
+
+        The arguments are the lengths in bytes of all encoded paths and of all encoded definitions.
+        """
         # The fields of Document: 1 is swagger, 2 is info, 8 is paths, and 9 is definitions.
         head = _field(1, b"2.0") + _field(
             2, _string_field(1)(INFO["title"]) + _string_field(2)(INFO["version"])
@@ -127,7 +130,7 @@ def _schema(value: Json | bytes) -> bytes:
 def _schema_in_steps(value: Json) -> Steps:
     """Encodes one level of a Schema, and yields for a pause within long lists.
 
-    The schemas nested in `value` have been through this function already, and so are protobuf bytes.
+    The caller encodes the innermost schemas first, so those nested in `value` are protobuf bytes already.
     """
     parts = []
     for key, inner in value.items():

@@ -149,7 +149,8 @@ class SpdyConnection:
         self._stream_ids[channel] = stream
         if event.is_last:
             channel.inbox.end()
-        # The acceptance must precede the stream's data. It does, since nothing was awaited after `_accept`.
+        # This reply must precede our data on the stream. Nothing has been awaited since `_accept`, so no
+        # handler has had a chance to send any.
         await self._transport.write(self._encoder.accept(stream))
 
     async def _send(self, stream: int, data: bytes, is_last: bool) -> None:

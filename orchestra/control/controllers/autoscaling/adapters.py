@@ -67,9 +67,8 @@ class AdapterPoller:
     def __init__(
         self, context: ControllerContext, targets: ScaleTargets, on_reading: Callable[[Key], None]
     ) -> None:
-        # The informer of APIServices.
         self.services = context.informers.of(API_SERVICE)
-        # The client for requests to aggregated API servers.
+        # The client for requests to aggregated API servers. It raises RemoteError if it gets no response.
         self._remote = context.objects.remote
         self._clock = context.clock
         # Finds the API resource, and so the plural name, of a kind that an autoscaler refers to.
@@ -123,7 +122,7 @@ class AdapterPoller:
             # This is Kubernetes' period for autoscaling decisions, 15 seconds.
             await asyncio.sleep(SYNC_SECONDS)
 
-    def _service(self, api: str) -> apiregistration.APIService:
+    def _api_service(self, api: str) -> apiregistration.APIService:
         """Returns the available APIService of the "custom" or "external" metrics API. Raises: Unavailable."""
         group = f"{api}.metrics.k8s.io"
         no_namespace = ""
@@ -164,7 +163,7 @@ class AdapterPoller:
     async def _fetch(
         self, api: str, metric: v2.MetricSpec, metric_query: MetricQuery
     ) -> list[tuple[str, int]]:
-        service = self._service(api)
+        service = self._api_service(api)
         root = f"/apis/{service.spec.group}/{service.spec.version}/namespaces/{metric_query.namespace}"
         # `aggregated_server` takes the adapter's Service and TLS settings from the APIService. AS_AGGREGATOR
         # has the headers that identify the caller as system:kube-aggregator.

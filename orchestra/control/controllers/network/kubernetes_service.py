@@ -58,8 +58,8 @@ class KubernetesServiceReconciler:
     def __init__(self, context: ControllerContext, masters: ApiEndpoints) -> None:
         # The random generator adds jitter to the delays of retries.
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
-        # `OwnWrites` writes objects, and records each write under a work queue key. `wait_until_cached` then
-        # waits until the informers' caches show that key's writes.
+        # Writes objects. Its `wait_until_cached(key, ...)` waits until the informers show the earlier writes
+        # that were made with `key`, so that a reconcile does not act on stale objects.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._masters = masters
         self.informers = (

@@ -1,10 +1,10 @@
 """Authentication: finds the user behind a certificate, a token or a local connection.
 
-`filters/gate.py` calls it for each new caller. A valid signature is not enough for a user or a node: the
-store must also have a `Credential` record with the certificate's public key. So revoking that record takes
-effect at once, without waiting for a certificate to expire. A "stored token" is a token whose hash is in such
-a record, unlike a ServiceAccount's signed token. `CredentialCache` indexes the records by their ID (`by_id`)
-and by their public key (`by_key`).
+`filters/gate.py` calls it, and caches the result on the connection. A valid signature is not enough for a
+user or a node: the store must also have a `Credential` record with the certificate's public key. So revoking
+that record takes effect at once, without waiting for a certificate to expire. A "stored token" is a token
+whose hash is in such a record, unlike a ServiceAccount's signed token. `CredentialCache` indexes the records
+by their ID (`by_id`) and by their public key (`by_key`).
 
 A master is a control plane server, and a local caller is root or the master's own Unix user on its machine,
 outside of pods. An authority is one of the cluster's certificate authorities. After a rotation, the old
@@ -53,8 +53,8 @@ _NOT_THE_OWNER: Final = (
     f"{_HOW_TO_GET_CREDENTIALS}"
 )
 # A master that is not root cannot see which of root's processes has opened a TCP connection. It could be a
-# pod, or a node agent (the kubelet) that relays a remote client. So if any of those runs as root on the
-# machine, such a master requires credentials from root too.
+# pod, or a node agent (Orchestra's kubelet) that forwards a remote client's connection. So if a pod or an
+# agent runs as root on the machine, such a master requires credentials from all of root's processes.
 _NOT_ROOT_HINT: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
 
 
@@ -75,7 +75,10 @@ class UnknownCredential(Unauthorized):
 
 
 class RetiredToken(Unauthorized):
-    """A ServiceAccount token that was signed with the key of a retired authority."""
+    """A ServiceAccount token that was signed with the key of a retired authority.
+
+    If this ends a running stream, the client is told to call again with its new token.
+    """
 
 
 class Authenticator:
@@ -110,7 +113,7 @@ class Authenticator:
         return self.caches[0]
 
     async def identify(self, context: Context, token: str) -> Identity:
-        """Authenticates a call, without checking for expiry. Raises: Unauthorized, Unavailable."""
+        """Authenticates a call. `check_expiry` is a separate step. Raises: Unauthorized, Unavailable."""
         # The call's connection. Its `authority` is the CA certificate that verified the client's certificate.
         origin = context.origin()
         certificate = context.peer_certificate()
@@ -185,7 +188,7 @@ class Authenticator:
             raise Unauthorized(f"{error}: {_HOW_TO_GET_CREDENTIALS}") from None
         if self._keys.is_master(subject, authority):
             return Identity(User(subject.name, (SUPERUSERS, AUTHENTICATED)))
-        # Only masters get certificates that may be used as a TLS server, so this caller is a former master.
+        # Only masters get server certificates. This caller is not a current master, so it is a former one.
         if subject.is_server:
             raise Unauthorized(
                 f'"{subject.name}" is not a master of this cluster any more: start it on an empty directory '
@@ -200,7 +203,8 @@ class Authenticator:
         advice = f"get a new one with `orchestra user create {subject.name}`"
         if credential is None:
             raise UnknownCredential(f'the certificate of "{subject.name}" was revoked: {advice}')
-        # A node may use a retired authority's certificate, since it may have been off during the rotation.
+        # Unlike a user, a node is accepted with a retired authority's certificate, because its machine may
+        # have been switched off during the rotation.
         if credential.type != Credential.NODE and authority not in self._keys.unretired_authority_ids:
             raise Unauthorized(
                 f'the certificate of "{subject.name}" is from a retired authority: revoke it, and {advice}'

@@ -2,8 +2,8 @@
 
 An allocated port is a key, `/registry/ranges/nodeports/<port>`, in the cluster's key-value store, which has
 etcd's operations. Its value names the Service. The allocator writes nothing itself. It returns a
-`ReservationSet`: the keys to create and the operations that delete keys, which become part of the transaction
-that writes the Service.
+`ReservationSet`: the keys to create for new ports, and the operations that delete the keys of released ports.
+Both become part of the transaction that writes the Service.
 
 A `Reservation` is one key to create, with its value. If the key exists already, the transaction fails. For a
 port that the user has chosen, the reservation also has a function that builds the error for that case. For a

@@ -30,9 +30,9 @@ from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps, core
 
 # PRESSURE_TAINTS maps node conditions, such as MemoryPressure, to the keys of their taints.
-_NO_NETWORK = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
+_NO_NETWORK_TAINT = lifecycle.PRESSURE_TAINTS["NetworkUnavailable"]
 # The taints, as (key, effect), that daemon pods tolerate. No other node can take over such a pod, so it stays
-# when its own node has a problem. Only a hostNetwork pod tolerates _NO_NETWORK.
+# when its own node has a problem. Only a hostNetwork pod tolerates _NO_NETWORK_TAINT.
 _TOLERATED = (
     (lifecycle.NOT_READY_TAINT, lifecycle.NO_EXECUTE),
     (lifecycle.UNREACHABLE_TAINT, lifecycle.NO_EXECUTE),
@@ -70,7 +70,7 @@ class DaemonSetGeneration:
         return revision_of(pod) == self.revision
 
     def has_created(self, pod: core.Pod) -> bool:
-        """Whether this generation created the pod, that is, whether the spec is unchanged since."""
+        """Whether this generation created the pod, that is, the DaemonSet's spec has not changed since."""
         return pod.metadata.labels.get(GENERATION_LABEL) == self._generation
 
     def may_stay_on(self, node: core.Node) -> bool:
@@ -90,7 +90,7 @@ class DaemonSetGeneration:
 
 
 def _add_tolerations(spec: core.PodSpec) -> None:
-    added = [(key, effect) for key, effect in _TOLERATED if key != _NO_NETWORK or spec.hostNetwork]
+    added = [(key, effect) for key, effect in _TOLERATED if key != _NO_NETWORK_TAINT or spec.hostNetwork]
     own = [each for each in spec.tolerations if (each.key, each.effect) not in added]
     del spec.tolerations[:]
     spec.tolerations.extend(own)
@@ -122,13 +122,13 @@ def is_relevant_node_change(old: core.Node | None, new: core.Node | None) -> boo
 
 @dataclass(slots=True)
 class DaemonNodePlan:
-    """The plan for one node: the actions that need not wait for other nodes, and how the node is counted."""
+    """The plan for one node: what to do now, what to do in its turn, and how the node is counted."""
 
     # Whether to create a pod on the node.
     create: bool = False
     # The active pods to delete gracefully.
     delete: tuple[core.Pod, ...] = ()
-    # The finished pods to delete.
+    # The finished pods to delete. The controller records an Event that says whether each has failed.
     remove: tuple[core.Pod, ...] = ()
     # The pods that the selector no longer matches. They lose their owner reference.
     release: tuple[core.Pod, ...] = ()
@@ -140,7 +140,7 @@ class DaemonNodePlan:
     in_update: bool = False
     # The names of the counters in the DaemonSet's status that include this node.
     status_counters: tuple[str, ...] = ()
-    # The template hashes of the node's pods.
+    # The template hashes of the node's pods. Their ControllerRevisions are kept when the history is pruned.
     revisions: tuple[str, ...] = ()
     # The next wall time at which a ready pod has been ready for minReadySeconds, and so becomes available.
     available_at_ns: int | None = None
