@@ -33,7 +33,7 @@ class SystemClock:
 
 
 class ManualClock:
-    """A clock that only advance() moves, for tests and simulations."""
+    """A clock for tests. It ignores the event loop's time, and moves only when `advance` is called."""
 
     def __init__(self, wall_ns: int = 1_700_000_000 * NS_PER_SECOND, monotonic_ns: int = 0) -> None:
         self._wall_ns = wall_ns

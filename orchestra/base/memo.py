@@ -11,7 +11,7 @@ from typing import TypeVar
 K = TypeVar("K")
 V = TypeVar("V")
 
-# The estimated overhead of a cache entry, which is added to the size that `make` returns.
+# The estimated overhead of an entry in a `Memo`, beyond the size of its key and value.
 _ITEM_BYTES = 200
 
 

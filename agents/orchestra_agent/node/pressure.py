@@ -113,7 +113,7 @@ def parse_thresholds(words: Iterable[str]) -> dict[EvictionSignal, str]:
 def threshold(signal: EvictionSignal, settings: Mapping[EvictionSignal, str], capacity: int) -> int:
     """Returns the amount that must stay available.
 
-    It is 0 if `capacity` is 0. A file system that has no limit on inodes reports such an inode capacity.
+    It is 0 if `capacity` is 0. A file system without a limit on inodes reports an inode capacity of 0.
     """
     text = settings.get(signal)
     if not capacity:
@@ -198,7 +198,7 @@ def victim(candidates: Iterable[Candidate]) -> Candidate | None:
     """Returns the pod to evict, ranked as by the kubelet.
 
     Pods that exceed their request come first, then those with a lower priority, then those with a larger
-    excess.
+    excess. A critical pod is never chosen, nor is one that uses none of the resource.
     """
     evictable = [each for each in candidates if each.priority < CRITICAL_PRIORITY and each.used]
     return min(
@@ -209,11 +209,11 @@ def victim(candidates: Iterable[Candidate]) -> Candidate | None:
 
 
 def is_worth_stopping(pod: Candidate, shortage: Shortage) -> bool:
-    """Returns whether evicting a pod with local PersistentVolumes would relieve a full disk enough.
+    """Returns whether evicting a pod would relieve a full disk enough.
 
-    Evicting it is costly, because its volumes tie it to this node, and frees none of their space. So it has
-    to free at least a tenth of the amount by which the disk is below the threshold. What it frees is
-    `pod.used`: its logs, writable layers and emptyDirs.
+    Call it only for a pod with PersistentVolumeClaims. Such a pod may be unable to run on another node, and
+    its volumes stay on the disk. So it has to free at least a tenth of the amount by which the disk is below
+    the threshold. What it frees is `pod.used`: its logs, writable layers and emptyDirs.
     """
     return pod.used * 10 >= shortage.threshold - shortage.available
 

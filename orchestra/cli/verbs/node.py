@@ -1,6 +1,6 @@
-"""Implements `orchestra node reboot` and `node status`, which reboot the machines of nodes one at a time.
+"""Implements `orchestra node reboot`, which reboots machines one at a time, and `orchestra node status`.
 
-The command only writes a `Reboot` record into an annotation of each Node, and then watches it. A controller
+`node reboot` only writes a `Reboot` record into an annotation of each Node, and then watches it. A controller
 in the leading master (control plane server) does the work, so a reboot continues after the command has ended.
 The record passes through the stages Waiting (for its turn), Draining, Rebooting and Returning (until the
 node's workloads are ready again). It ends as Done, Failed or Cancelled, which `stages.ENDED` lists. Its
@@ -106,7 +106,7 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
         # Orchestra can also request reboots by itself. `automatic=False` records that a user wants this one.
         return replace(reboot, force=reboot.force or session.options.force, automatic=False)
 
-    # `why_cannot_reboot` returns "" if the node's agent runs under systemd or was given a reboot command.
+    # A node can be rebooted only if its agent (the kubelet) runs under systemd or was given a reboot command.
     if unable := [node for node in nodes if why_cannot_reboot(node)]:
         # `Reported` is an error that carries formatted lines for the user.
         raise Reported(
@@ -192,6 +192,7 @@ async def _reboot(session: Session) -> int:
 
 def _status_row(node: core.Node, now_ns: int) -> list[str]:
     if why_cannot_reboot(node):
+        # An agent that may not reboot its machine does not report whether a reboot is needed.
         required = "<unknown>"
     else:
         # A node needs a reboot when its package manager asks for one.

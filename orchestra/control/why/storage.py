@@ -1,4 +1,4 @@
-"""Simulates PersistentVolumeClaims and their volumes for the scheduling simulation of `orchestra why`.
+"""The PersistentVolumeClaims and volumes in the scheduling simulation of `orchestra why`.
 
 That command explains why a pod gets no node. The real scheduler reads claims, volumes and StorageClasses
 from informers, through the lookups of `VolumeCaches`. `ListedStorage` offers the same lookups for objects
@@ -87,7 +87,8 @@ class ListedStorage(VolumeCaches):
         with self._ephemeral_claims(pod):
             needs = PodClaims(self, view, self.space).needs(pod)
         constraints = needs.nodes
-        # `refused` has one entry for each node's disk that has too little free space for the pod's claims.
+        # `refused` has a `DiskDemand` for each disk that is too full for the pod's claims. It names the
+        # disk's node, and the bytes that the claims need there.
         simulation_lacks_space = bool(needs.refused)
         # NO_SPACE is the real scheduler's text for a lack of disk space, in the pod's PodScheduled condition.
         if NO_SPACE in unscheduled_message(pod) and not simulation_lacks_space:
@@ -102,8 +103,8 @@ class ListedStorage(VolumeCaches):
     def shortages(self, view: ClusterView, pod: core.Pod) -> Mapping[str, tuple[int, int]]:
         """Returns (requested bytes, free bytes) for each node that lacks space for a pod's claims."""
         with self._ephemeral_claims(pod):
-            full_disks = PodClaims(self, view, self.space).needs(pod).refused
-        return {disk.node: (disk.requested_bytes, self.space.available_bytes(disk)) for disk in full_disks}
+            demands = PodClaims(self, view, self.space).needs(pod).refused
+        return {each.node: (each.requested_bytes, self.space.available_bytes(each)) for each in demands}
 
     @contextmanager
     def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> Iterator[None]:
@@ -115,6 +116,7 @@ class ListedStorage(VolumeCaches):
         with self._ephemeral_claims(pod), ExitStack() as changes:
             for claim in PodClaims(self, view, self.space).needs(pod).unbound:
                 changes.enter_context(self._temporarily_stored(claim, select_node))
+            # Store the pod too, because access modes may tie other pods that share a claim to its node.
             changes.enter_context(self._temporarily_stored(pod))
             yield
 
@@ -153,6 +155,7 @@ class ListedStorage(VolumeCaches):
                     draft.metadata.namespace = pod.metadata.namespace
                     draft.metadata.name = name
                     draft.metadata.ownerReferences.add(uid=pod.metadata.uid, controller=True)
+                    # A draft pod always gets a new claim, since an existing one belongs to another pod.
                     if self.claims.get(*_key(draft)) is None or is_draft(pod):
                         changes.enter_context(self._temporarily_stored(self._admitted(draft)))
             yield

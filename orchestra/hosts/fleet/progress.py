@@ -38,7 +38,7 @@ class FleetProgress:
             self._write("" if self._is_live else self._line(host, text) + "\n")
 
     def show_failed(self, host: str) -> None:
-        """Shows "failed" in a host's live line, if it has one."""
+        """Shows "failed" in a host's live line, if it has one. Print the error itself with `show_note`."""
         if self._is_live and self._steps[host]:
             self.show_step(host, "failed")
 

@@ -51,6 +51,7 @@ REFERENCE_DOCS: Mapping[str, Mapping[str, str]] = {
         "apiVersion": "The version that the path is written for. Default v1.",
         "fieldPath": "The field's path, such as metadata.name or metadata.labels['app'].",
     },
+    # The fields of these RBAC types are documented in the strategies of their kinds.
     "Subject": {
         "": "A user, a group or a service account.",
     },

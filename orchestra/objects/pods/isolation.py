@@ -19,14 +19,14 @@ RUNTIME_LABEL = "orchestra.dev/runtime"
 NAMESPACES = "namespaces"
 # Set on nodes whose agent does not run as root. The value is its user ID, which pods may use as runAsUser.
 USER_LABEL = "orchestra.dev/user"
-# Set on such a node if the user has subordinate IDs (/etc/subuid). Containers can run as any user ID below
-# the value.
+# Set on a node with USER_LABEL if that user has subordinate IDs (/etc/subuid). Containers can then run as any
+# user ID below the value.
 IDS_LABEL = "orchestra.dev/user-ids"
-# Set on nodes that can give a pod a user namespace.
+# Set on nodes that can give a pod a user namespace. The scheduler checks it in `plugins/isolation.py`.
 USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 # The requirement of a pod that needs a user namespace.
 USER_NAMESPACE_REQUIREMENT = "a user namespace for hostUsers: false"
-# The pod annotation that gives host devices to all containers, or with the suffix ".NAME" to one container.
+# The pod annotation that lists host devices for all containers. The key plus ".NAME" is for one container.
 DEVICES_ANNOTATION = "orchestra.dev/devices"
 # In Orchestra, a container without an image runs a program of the node, and sees the node's file system
 # through a writable overlay. With the value `live`, this pod annotation replaces the overlay by a read-only

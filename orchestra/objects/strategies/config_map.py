@@ -70,5 +70,5 @@ class ConfigMapStrategy(Strategy[core.ConfigMap]):
         out.line("")
 
 
-# `strategy_of(kind)` imports this module and returns this object.
+# `strategy.py` imports this module on demand, and finds the strategy through this variable.
 STRATEGY = ConfigMapStrategy()

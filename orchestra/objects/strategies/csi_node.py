@@ -33,9 +33,9 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
         for path, driver in with_paths("spec.drivers", obj.spec.drivers):
             # Adds an error if the name is empty, or if the validator `names.driver_name` rejects it.
             errors.check_required(f"{path}.name", driver.name, names.driver_name)
-            # `unique` adds an error if the name is in `drivers` already, and puts it there. `check_not_empty`
-            # adds an error for an empty value, and returns whether the value is set.
+            # `unique` adds an error if the name is in `drivers` already, and puts it there.
             errors.unique(f"{path}.name", driver.name, drivers)
+            # `check_not_empty` adds an error for an empty value, and returns whether the value is set.
             if (
                 check_not_empty(errors, f"{path}.nodeID", driver.nodeID)
                 and len(driver.nodeID) > _NODE_ID_LENGTH_MAX
@@ -54,8 +54,8 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
 
         before = {driver.name: driver for driver in old.spec.drivers}
         for driver in new.spec.drivers:
-            # Unlike `==`, `same` treats an unset field and its zero value as equal if Kubernetes' Go type
-            # cannot tell them apart.
+            # Unlike `==`, `same` treats an unset field as equal to its zero value, such as "". It does so
+            # only for fields that are not pointers in Kubernetes' Go types.
             if not same(driver, before.get(driver.name, driver)):
                 errors.immutable("spec.drivers", driver)
 

@@ -68,9 +68,10 @@ DOCS = {
         "updatedNumberScheduled": "Nodes whose pod uses the current template.",
     },
 }
-# This label of a pod holds the generation that its DaemonSet had when the pod was created.
+# This label of a pod holds the metadata.generation that its DaemonSet had when the pod was created.
 GENERATION_LABEL = "pod-template-generation"
-# This annotation of a DaemonSet starts at 1, and is incremented whenever the pod template changes.
+# This annotation of a DaemonSet starts at 1, and is incremented whenever the pod template changes. It exists
+# only because Kubernetes has it. Orchestra's controller does not read it.
 _TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 _ROLLING_UPDATE_PATH = "spec.updateStrategy.rollingUpdate"
 
@@ -169,7 +170,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
 
     def describe(self, out: Description, obj: apps.DaemonSet, related: "Sequence[core.Pod]") -> None:
         from orchestra.objects.printers.containers import describe_template
-        from orchestra.objects.strategies.replica_set import describe_pods
+        from orchestra.objects.strategies.replica_set import describe_pod_counts
 
         status = obj.status
         out.name_and_namespace(obj.metadata)
@@ -182,8 +183,7 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         out.line(f"Number of Nodes Scheduled with Up-to-date Pods: {status.updatedNumberScheduled}")
         out.line(f"Number of Nodes Scheduled with Available Pods: {status.numberAvailable}")
         out.line(f"Number of Nodes Misscheduled: {status.numberMisscheduled}")
-        # This writes the line "Pods Status", which counts the DaemonSet's pods by phase.
-        describe_pods(out, obj.metadata.uid, related)
+        describe_pod_counts(out, obj.metadata.uid, related)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in status.conditions)
 

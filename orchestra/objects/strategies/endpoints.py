@@ -3,9 +3,9 @@
 An Endpoints object lists all addresses behind a Service. It is the predecessor of EndpointSlices. The base
 class in `strategy.py` documents each attribute and hook of a strategy.
 
-Some rules were not enforced by the earlier release Orchestra 0.4.0. So that its users' manifests keep
-working, violations of those rules go to `errors.lenient`. They are errors in the Kubernetes REST API, but
-only warnings in Orchestra's own gRPC API and for controllers.
+Violations of rules that the earlier release Orchestra 0.4.0 did not enforce go to `errors.lenient`.
+Orchestra's Kubernetes-compatible REST API rejects them. For clients of its gRPC API and for controllers, they
+are only warnings, so that manifests written for 0.4.0 keep working.
 
 Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text is valid.
 `errors.check` applies one to a value, and returns whether it passes.
@@ -113,8 +113,8 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
 def _is_trivially_valid(address: core.EndpointAddress) -> bool:
     """Whether an address is of the common form that needs no full validation.
 
-    This is a fast path, because each write checks up to a thousand addresses. The common form has a valid
-    node name, an IPv4 address outside special ranges such as loopback, and no hostname.
+    This is a fast path, because one object may list very many addresses. The common form has a valid node
+    name, an IPv4 address outside special ranges such as loopback, and no hostname.
     """
     is_plain = is_plain_ipv4_endpoint(address.ip) and not address.HasField("hostname")
     return is_plain and names.dns_subdomain(address.nodeName) is None

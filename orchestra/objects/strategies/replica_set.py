@@ -96,7 +96,7 @@ class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
         # Orchestra can scale an idle workload to zero. For any workload not in that state, the text is "".
         if scaled_to_zero_text := sleep_text(obj):
             out.field("State", scaled_to_zero_text)
-        describe_pods(out, obj.metadata.uid, related)
+        describe_pod_counts(out, obj.metadata.uid, related)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)
 
@@ -125,7 +125,7 @@ class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
             errors.immutable("spec.selector", new.spec.selector)
 
 
-def describe_pods(out: Description, uid: str, pods: Sequence[core.Pod]) -> None:
+def describe_pod_counts(out: Description, uid: str, pods: Sequence[core.Pod]) -> None:
     """Writes the line `Pods Status` of `describe`, which counts the pods of the workload `uid` by phase."""
     phases = [
         pod.status.phase

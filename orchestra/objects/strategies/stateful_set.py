@@ -15,7 +15,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.printers.storage import storage_size_text
-from orchestra.objects.strategies.replica_set import describe_pods
+from orchestra.objects.strategies.replica_set import describe_pod_counts
 from orchestra.objects.strategies.strategy import RelatedQuery, WorkloadStrategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.workloads.scale_to_zero import sleep_text
@@ -215,7 +215,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         if update.rollingUpdate.HasField("maxUnavailable"):
             out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), level=1)
         # Writes the line "Pods Status", which counts the set's pods by phase.
-        describe_pods(out, obj.metadata.uid, related)
+        describe_pod_counts(out, obj.metadata.uid, related)
         describe_template(out, spec.template)
         _describe_claims(out, spec.volumeClaimTemplates)
         out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)

@@ -1,7 +1,7 @@
 """Decides whether NetworkPolicies allow a connection, and reports which rule is responsible.
 
 `orchestra can-reach` uses it, as does the code that explains why an Ingress or a Service is unreachable. It
-plays no part in enforcement. It shares no logic with the module `compiling`, which converts policies to the
+plays no part in enforcement. It shares no logic with `traffic/compiling.py`, which converts policies to the
 form that nodes enforce, so tests can compare the two implementations. Start with `PolicyEvaluator`.
 
 An endpoint is either end of a connection. Its `Role` says whether it is a pod, a node, an address outside the
@@ -138,8 +138,8 @@ class ConnectionVerdict:
 class PolicyEvaluator:
     """Evaluates a set of policies.
 
-    `pods` and `nodes` are needed only to find endpoints by their address. `api_servers` has the IP address
-    and the port of the API of each master (control plane server).
+    `pods` and `nodes` are needed only by `endpoint_at` and `between`, which take IP addresses. `api_servers`
+    has the IP address and the port of the API of each master (control plane server).
     """
 
     def __init__(
@@ -192,7 +192,7 @@ class PolicyEvaluator:
         """Returns the verdict on a connection. Replies are always allowed if the connection is."""
         source = connection.source
         destination = connection.destination
-        # The keys of DNS_PORT_NAMES are "UDP" and "TCP".
+        # DNS_PORT_NAMES is a mapping by protocol, so this tests for UDP or TCP.
         is_dns = connection.port == DNS_PORT and connection.protocol in DNS_PORT_NAMES
         # Selectors match the DNS server only as the destination of DNS queries, and the proxy only as a
         # source. Any other traffic from or to them is evaluated as traffic from or to their node.
@@ -245,8 +245,8 @@ class PolicyEvaluator:
     ) -> Iterator[RuleMatch]:
         rules: Sequence[Rule] = policy.spec.ingress if direction == INGRESS else policy.spec.egress
         address = address_of(other, connection.version)
-        # Policies written for Kubernetes allow its API at port 443 or 6443, but a master may listen on
-        # another port. So an egress rule for either of these also allows the master's real API port.
+        # Policies written for Kubernetes allow the API server at port 443 or 6443, but a master may listen on
+        # another port. So an egress rule for 443 or 6443 also allows the master's real API port.
         equivalents = [connection]
         if (
             direction == EGRESS

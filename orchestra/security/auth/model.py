@@ -92,7 +92,8 @@ class Attributes(NamedTuple):
     # "" for a collection. It is also set for a list or a watch that selects one metadata.name.
     name: str = ""
     subresource: str = ""
-    # The spec.nodeName that the field selector of a list or a watch requires.
+    # The spec.nodeName that the field selector of a list or a watch requires. The node authorizer uses it to
+    # limit a node to the objects that are assigned to it, such as its pods.
     node: str = ""
     # A non-resource URL, such as /version. If it is set, the fields about resources are ignored.
     path: str = ""
@@ -109,8 +110,8 @@ def denial_message(user: User, attributes: Attributes) -> str:
     if attributes.path:
         return f'forbidden: User "{user.name}" cannot {attributes.verb} path "{attributes.path}"'
     if not {AUTHENTICATED, UNAUTHENTICATED}.intersection(user.groups):
-        # Only a caller with a join token is in neither group. A new machine uses such a token to join the
-        # cluster, either as a master, which adds a Raft member, or as a node's agent.
+        # The caller has a join token, since every other user is in one of these two groups. A new machine
+        # uses such a token to join the cluster as a master, which adds a Raft member, or as a node's agent.
         role = "master" if attributes.resource == "members" else "agent"
         return (
             f"this join token is not for that: `orchestra token create --role {role}` makes one for {role}s"

@@ -108,6 +108,7 @@ class KvStateMachine:
                     raise LeaseNotFound(command.lease)
                 self._end_leases((command.lease,))
             case LeaseExpire():
+                # The Raft leader proposes this command for leases whose TTL has run out by its clock.
                 self._end_leases([lease for lease in command.leases if lease in self.leases])
             case LeaseCheckpoint():
                 # Records the leases' remaining time, from which the next Raft leader continues to count.
@@ -401,6 +402,7 @@ class KvStateMachine:
             revision = self.history.revision_of(position=_DISMANTLE_EVENTS)
             self._revision_index.drop(self.history.after(self.compact_revision, until=revision), revision)
             self.compact_revision = revision
+            # `compact` keeps the events of the revision that it is given, so pass the next one.
             self.history.compact(revision + 1)
             yield
         keys, self._current = self._current, KeyIndex()
@@ -408,7 +410,7 @@ class KvStateMachine:
         for _ in keys.drain():
             yield
 
-    # For orchestra.store.mvcc.snapshot.
+    # Loading a snapshot (see snapshot.py).
 
     def load(self, base: Iterable[KeyValue], history: Iterable[KeyValue]) -> None:
         """Adds one chunk of a snapshot. Raises: ValueError.

@@ -4,7 +4,7 @@ The decision depends on the number of revisions and the bytes in the history, ne
 calls `plan_compaction`, and proposes the resulting command to the log.
 
 The history has one event for each change of a key since `compact_revision`, the revision of the last
-compaction. Its `value_bytes` is the total size of the values in these events.
+compaction. `history.value_bytes` is the total size of the values in these events.
 """
 
 from orchestra.base.records import dataclass
@@ -12,7 +12,7 @@ from orchestra.store.mvcc.commands import Compact
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import AlarmType
 
-# One compaction frees at most about this many events, which takes a few milliseconds.
+# A compaction normally frees at most about this many events, which takes a few milliseconds.
 _STEP_EVENTS = 2000
 # Compactions are this many times as large while the history is far above one of its limits.
 _CATCH_UP_FACTOR = 8

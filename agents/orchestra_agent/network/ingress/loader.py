@@ -1,4 +1,4 @@
-"""Loads and starts the manager of the ingress proxy (HAProxy) when the node gets its first route.
+"""Loads and starts the manager of the ingress proxy (HAProxy) once the node has a route or an HAProxy pod.
 
 The node agent (the kubelet) imports the rest of this package only once it needs the proxy. It passes every
 batch of updates from the master (the control plane) through this module, as an `Orders` message. Each new
@@ -33,7 +33,7 @@ class IngressLoader:
     """Passes the master's updates on to an `IngressManager`, which it creates when it is first needed.
 
     context: the agent's settings, its node's properties such as name and address, and its container runtime.
-    registry: yields a worker, as in the kubelet, for each pod on the node. `worker.pod` is the Pod.
+    registry: an iterable with one item for each pod on the node. An item's `pod` is the Pod object.
     network: the node's pod network and Services.
     save_routes: stores the routes on disk, for the next start of the agent.
     outbox: the queue of reports to the master.
@@ -73,7 +73,7 @@ class IngressLoader:
         self._start_pod = start_pod
         self._record = record
         # `is_ingress_proxy` recognizes the static pods that run HAProxy.
-        if stored or any(is_ingress_proxy(worker.pod) for worker in self._registry):
+        if stored or any(is_ingress_proxy(each.pod) for each in self._registry):
             self._manager.pieces.handle(wire.Orders.FromString(stored))
         self._started.set()
 

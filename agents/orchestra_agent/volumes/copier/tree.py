@@ -1,9 +1,11 @@
 """Walks, hashes and checksums a volume's directory tree, for the sender and the receiver of a volume copy.
 
 Orchestra can copy the files of a PersistentVolume from one node to another, while a pod may be changing them.
-So files are reached only through file descriptors, and no symbolic link is followed. Each file is described
-by an `Entry` of trees_v1.proto. Contents are compared in blocks of 64 KiB, whose hashes are cached on disk
-between copies.
+The pod could replace a directory by a symbolic link that leads out of the volume. So files are reached only
+through file descriptors, and no symbolic link is followed.
+
+Each file is described by an `Entry` of trees_v1.proto. Contents are compared in blocks of 64 KiB, whose
+hashes are cached on disk between copies.
 """
 
 import contextlib
@@ -241,7 +243,7 @@ def checksum(tree: Tree) -> str:
 
 
 def _with_clamped_mtime(entry: Entry) -> Entry:
-    """Clamps a modification time to the years 1901 to 2262, outside of which file systems disagree."""
+    """Clamps a modification time to the years 1901 to 2262, as the copy's disk may be unable to store it."""
     if not entry.mtime_far_seconds and entry.mtime_ns >= _EARLIEST_NS:
         return entry
     clamped = Entry()
@@ -265,7 +267,7 @@ def load_hashes(file: Path) -> dict[str, bytes]:
 def save_hashes(file: Path, hash_cache: Mapping[str, bytes]) -> None:
     """Saves block hashes by `TreeItem.version`, so that the next copy need not read unchanged files."""
     data = KnownHashes(files=hash_cache).SerializeToString()
-    # A failure is ignored, because it must be possible to move a volume off a full disk.
+    # A failure is ignored: the cache is optional, and a copy must succeed even if this disk is full.
     with contextlib.suppress(OSError):
         file.parent.mkdir(mode=0o700, exist_ok=True)
         file.write_bytes(hashlib.sha256(data).digest() + data)

@@ -4,10 +4,10 @@ Kubernetes has no such feature. A workload opts in with the annotation SLEEP_AFT
 time such as "10m". It *sleeps* while it is scaled to zero, with its former number of replicas saved in the
 annotation ASLEEP. It *wakes* when that number is restored.
 
-Before it sleeps, a *survey* asks all nodes how long its Services have been idle, and its endpoints are
-*withdrawn*: marked as not ready. The agent on each node then makes new connections to those Services wait
-until a pod is ready again. A workload is *settled* while all its replicas are available and no rollout is in
-progress.
+Before a workload sleeps, a *survey* asks all nodes how long the workload's Services have been idle. If they
+have been idle for long enough, its endpoints are *withdrawn*: marked as not ready. The agent (the kubelet) on
+each node then makes new connections to those Services wait until a pod is ready again. A workload is
+*settled* while all its replicas are available and no rollout is in progress.
 
 This module collects the state of a workload, lets `plans.plan` decide, and carries out the decision. The
 controller manager imports it and calls `run` when the first workload opts in.
@@ -115,8 +115,8 @@ class ScaleToZeroReconciler:
         self._tracked: dict[str, _TrackedWorkload] = {}
         # The nodes that are ready or whose agent is restarting. All of them must answer a survey.
         self._serving_nodes: set[str] = set()
-        # The serving nodes whose agents are from a release that cannot make connections wait. While there is
-        # one, no workload sleeps.
+        # The serving nodes whose agents are from Orchestra 0.3 or 0.4, which cannot make connections wait.
+        # While there is one, no workload sleeps.
         self._old_nodes: set[str] = set()
         # Finds the Services that select a pod.
         self._service_index = ServiceSelectorIndex()
@@ -138,12 +138,11 @@ class ScaleToZeroReconciler:
             self._namespaces,
             informers.of(NODE),
         )
-        # The functions that unsubscribe the handlers.
         self.unsubscribers = [
-            *(cache.subscribe(self._configuration_changed) for cache in self._webhook_configurations),
+            *(cache.subscribe(self._webhooks_changed) for cache in self._webhook_configurations),
             informers.of(NODE).subscribe(self._node_changed),
             informers.of(SERVICE).subscribe(self._service_index.service_changed),
-            # Without `replays`, the handler is not called for the pods that are cached already.
+            # With `replays=False`, the handler is not called for the pods that are cached already.
             self._pods.subscribe(self._pod_changed, replays=False),
             self._slices.subscribe(self._slice_changed),
         ]
@@ -169,7 +168,7 @@ class ScaleToZeroReconciler:
             for uid in self.all_keys():
                 self.queue.add(uid)
 
-    def _configuration_changed(
+    def _webhooks_changed(
         self, old: WebhookConfigurationLike | None, new: WebhookConfigurationLike | None
     ) -> None:
         for hook in (hook for each in (old, new) if each is not None for hook in each.webhooks):
@@ -250,8 +249,8 @@ class ScaleToZeroReconciler:
             tracked.state = SleepState(now_ns, retry_at_ns=now_ns + _RETRY_AFTER_REFUSAL_NS)
             # Reconcile again at once, to restore the endpoints.
             return ReconcileResult(requeue_after_ns=0)
-        # The cooldown is a pause between reconciles that grows with the number of pods. It applies only while
-        # they start. At any other time, it would delay a wake or the restoring of withdrawn endpoints.
+        # The cooldown is a pause in which changes of many pods accumulate, so that they cost one reconcile.
+        # It applies only while pods start. Otherwise it would delay a wake or the restoring of endpoints.
         is_starting = not observed.is_asleep and not observed.is_settled
         cooldown_ns = cooldown_ns_for(len(pods)) if is_starting else 0
         return requeue_at(plan.replan_at_ns, self._clock.monotonic_ns(), cooldown_ns=cooldown_ns)
@@ -271,9 +270,10 @@ class ScaleToZeroReconciler:
         return [f"{namespace}/{name}" for name, has_cluster_ip in entry.services.items() if has_cluster_ip]
 
     def _blocking_webhooks(self, entry: ScaleToZeroEntry) -> list[str]:
-        """Returns the admission webhooks that the workload serves, and that would have to admit its wake.
+        """Returns the admission webhooks that the workload serves, and that its own wake would call.
 
-        A workload with such a webhook is kept awake, since it could never be scaled up again.
+        An example is a webhook for the creation of pods, which a sleeping workload cannot answer. A workload
+        with such a webhook is kept awake, since it could never be scaled up again.
         """
         namespace = self._namespaces.get("", entry.workload.metadata.namespace)
         return sorted(

@@ -27,7 +27,7 @@ class HomeAuthority(NamedTuple):
     # The root certificate and its private key, as PEM.
     root: bytes
     key: bytes
-    # The domains that the root's name constraints permit.
+    # The domains under which the CA may issue certificates, from the root's X.509 name constraints.
     domains: list[str]
 
 

@@ -3,10 +3,12 @@
 This is the entry point of the package. The code behind `orchestra why` calls `examine` and then `advise`.
 
 The "subject" is the pod or workload that the user asks about, and its `source` is that API object. Its pods
-are `placed` (on a node), `waiting` (in need of a node, and possibly not created yet) or `outdated` (of an old
-revision). The "model" is a simulated copy of the cluster. Changes to it inside `with model.trial()` are
-undone at the end of the block. A "shape" has the fields of a pod that affect scheduling. A pod is "stuck" if
-it gets no node in the simulation. The "nearest" node comes closest to fitting it (the least `distance`).
+of the current template are `placed` (on a node) or `waiting` (in need of a node, and possibly not created
+yet). Those of older templates are `outdated`. A "shape" has the fields of a pod that affect scheduling.
+
+The "model" is a simulated copy of the cluster. Changes to it inside `with model.trial()` are undone at the
+end of the block. A pod is "stuck" if it gets no node in the simulation. The "nearest" node comes closest to
+fitting it, by `distance`: a lacking resource counts as the missing fraction, and any other reason as 1.
 
 A `RejectionReason` has a `kind`, such as "resource" or "taint", and a `key`: the resource or taint concerned.
 `Advice` is a combination of changes, such as a lower request or an added toleration, that help a stuck pod.
@@ -147,7 +149,8 @@ def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: 
 def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> list[NodeExplanation]:
     # `volume_nodes` is not empty if the pod's PersistentVolumeClaims restrict the nodes that it can run on.
     storage = model.snapshot.storage if shape.volume_nodes else None
-    # (Needed bytes, free bytes) for each node that lacks the disk space for the pod's claims.
+    # `storage` has the simulated claims and volumes. This gives (needed bytes, free bytes) for each node that
+    # lacks the disk space for the pod's claims.
     space = storage.shortages(model.view, pod) if storage else {}
     # `model.view` is the scheduler's state of the nodes, and `model.cycle` runs its filters and scores on it.
     examiner = NodeExaminer(model.cycle, shape, partial(model.display_name, pod.metadata.namespace), space)
@@ -187,6 +190,7 @@ def _explain_preemption(
     if found is None:
         return "Preemption would not help, whatever the pod's priority."
     victims = [each.pod for each in found.victims]
+    # `display_name` returns a victim's name, with its namespace if that is not the namespace of `pod`.
     names = abbreviated_list(
         [model.display_name(pod.metadata.namespace, each.metadata.uid) for each in victims]
     )

@@ -6,11 +6,12 @@ had no effect. etcd's errors can be told apart only by their text.
 A `CallError` is a failed gRPC call, with these attributes:
 
 - `details`: the server's message. If the connection failed, it is the client's explanation instead, which
-  begins with one of the texts in the module `causes`, such as NO_TLS ("it does not speak TLS").
+  begins with a constant such as `causes.NO_TLS` ("it does not speak TLS").
 - `cause`: a short explanation for users, such as "connection refused".
 - `sent`: false if the server has certainly not processed the request.
 
-`NotProposed` is the Store's error for a request without any effect.
+`NotProposed` is a subclass of `StoreUnavailable` which says that the request never reached the Raft log. This
+module uses it only for errors of authentication, authorization and TLS.
 
 Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
 """
@@ -59,7 +60,7 @@ _REFUSALS: Mapping[str, Callable[[str], CommandRefused]] = {
 }
 _NO_SPACE = "etcdserver: mvcc: database space exceeded"
 # etcd returns these before it appends the request to its Raft log.
-_NOT_PROPOSED = frozenset({"etcdserver: no leader", "etcdserver: too many requests"})
+_NO_EFFECT_MESSAGES = frozenset({"etcdserver: no leader", "etcdserver: too many requests"})
 # Part of gRPC's message for a request or a response that exceeds the size limit.
 _TOO_LARGE = "larger than max"
 # The start of a connection error's message -> advice for the operator, which is appended to the message.
@@ -98,13 +99,13 @@ def is_too_large(error: CallError) -> bool:
 
 
 def had_no_effect(error: CallError) -> bool:
-    """Whether the request certainly has no effect, so that it may be retried."""
-    return error.details in _NOT_PROPOSED or not error.sent
+    """Whether the request certainly had no effect and never will, so that it may be retried."""
+    return error.details in _NO_EFFECT_MESSAGES or not error.sent
 
 
 def is_unavailable(error: CallError) -> bool:
     """Whether a retry may succeed, at another member or later."""
-    return error.code in _UNAVAILABLE_CODES or error.details in _NOT_PROPOSED
+    return error.code in _UNAVAILABLE_CODES or error.details in _NO_EFFECT_MESSAGES
 
 
 def store_error(error: CallError, address: str, request: Txn | Range | None = None) -> Exception:

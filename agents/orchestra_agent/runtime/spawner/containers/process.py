@@ -37,14 +37,14 @@ class SpawnedProcess(Serializable):
 
     # A process goes through these states:
     #
-    #     starting   `status_fd` is open
-    #     running    `status_fd` is -1, and `failure` says whether the exec has succeeded
+    #     starting   `status_fd` is open, because the outcome of execve(2) is not known yet
+    #     running    `status_fd` is -1; `failure` is None if the program has really started
     #     ending     `wait_status` is set, because it is reaped; other processes of its container may remain
     #     ended      `ended` is set, because those are gone too and the log is complete (only for a container)
 
     # At an upgrade, the spawner serializes its objects, and its new version loads them (see `state.py`). The
-    # serialized names must never change: STATE_NAME is that of this class, and STATE_FIELDS has those of the
-    # attributes that have been renamed in the code.
+    # serialized names must never change: STATE_NAME is that of this class, and STATE_FIELDS maps each
+    # attribute that has been renamed in the code to its serialized name.
     STATE_NAME = "Process"
     STATE_FIELDS: ClassVar = {
         "has_pid_namespace": "apart", "pause_pid": "pause", "client_fds": "given", "request_id": "request",
@@ -60,8 +60,8 @@ class SpawnedProcess(Serializable):
         # The pod's uid.
         self.pod = pod
         self.pid = pid
-        # A number that identifies the container. The module `process_tags` encodes it in an unused resource
-        # limit (RLIMIT_LOCKS), which children inherit. So it finds the container's processes without cgroups.
+        # A number that identifies the container's processes even without cgroups. The module `process_tags`
+        # encodes it in an unused resource limit (RLIMIT_LOCKS), which children inherit.
         self.tag = tag
         # Whether the container has a PID namespace of its own.
         self.has_pid_namespace = False
@@ -71,12 +71,12 @@ class SpawnedProcess(Serializable):
         # Whether the main process is PID 1 of that namespace itself.
         self.is_pid_1 = False
         self.started_ns = time.time_ns()
-        # A pipe from the process. A successful exec closes it, and a failed one writes the error to it. It is
-        # -1 once it has been read.
+        # A pipe from the process. A successful execve closes it, and after a failed one the process writes
+        # the error to it. It is -1 once it has been read.
         self.status_fd = status_fd
         # Text from that pipe that is not yet a whole message.
         self.status_text = ""
-        # The uid, the gid and the other groups, which the process sends through that pipe before exec.
+        # The uid, the gid and the other groups, which the process sends through that pipe before execve.
         self.user: list[int] = []
         # Why the program could not be run, or None.
         self.failure: ErrorDetails | None = None
@@ -115,7 +115,7 @@ class SpawnedProcess(Serializable):
         # The Unix time of the exit, in nanoseconds like `started_ns`; 0 until then.
         self.exited_ns = 0
         self.ended = False
-        # Whether the agent has sent the stop signal, and that signal's number.
+        # Whether the spawner has sent the container its stop signal, and that signal's number.
         self.signalled = False
         self.stop_signal = 0
         # If `is_pid_1`: whether the stop signal was delivered to a signal handler of the process.
