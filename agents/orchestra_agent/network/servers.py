@@ -1,8 +1,9 @@
 """Runs the node agent's DNS server and LoadBalancer announcer, on nodes whose pods have their own addresses.
 
-The DNS server resolves the cluster's names at the node's gateway address, which is the node's own address in
-its pod CIDR. The announcer replies to ARP and NDP for the addresses of LoadBalancer Services. `NodeNetwork`
-creates and configures `NetworkServers`. The code of each server is imported only on nodes that need it.
+The DNS server resolves the cluster's names at the "gateway address": the address in the node's pod CIDR that
+pods use as their default gateway. The announcer replies to ARP and NDP for the addresses of LoadBalancer
+Services. `NodeNetwork` creates and configures `NetworkServers`. The code of each server is imported only on
+nodes that need it.
 
 A *frontend* is an address and port that the node's nftables rules (`KernelServices`) redirect with DNAT.
 A `NetworkLayout` is the node's network configuration, with an entry in `families` for each IP family. The
@@ -128,7 +129,7 @@ class NetworkServers:
         self._update_dns_frontends()
 
     def _update_dns_frontends(self) -> None:
-        """Replaces the DNS server's frontends in the nftables rules. DNS_SERVER is their key there."""
+        """Makes the nftables rules call `_dns_frontends` again. DNS_SERVER names that set of frontends."""
         self._rules.set_extra_frontends(name=DNS_SERVER, provider=self._dns_frontends)
 
     async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
@@ -140,7 +141,8 @@ class NetworkServers:
         if not netns.pod_network.is_rootless:
             return await self._runtime.dns_sockets(host)
         # An agent that is not root has its pod network in a separate network namespace. The spawner is not in
-        # that namespace, so the agent holds the sockets itself, and caches them in `_rootless_dns_sockets`.
+        # that namespace, so the agent holds the sockets itself. `bind` keeps the originals in the dictionary
+        # that it is given, and returns duplicates.
         bind_in_namespace = netns.in_pod_network(dns_sockets.bind)
         udp, tcp = bind_in_namespace(self._rootless_dns_sockets, host)
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)

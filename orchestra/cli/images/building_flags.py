@@ -21,7 +21,9 @@ INCLUDE = Flag(
     "include", "A path to include even if .dockerignore or .gitignore excludes it, like .env.", type="array"
 )
 PYTHON = Flag(
-    "python", "The Python version to build for, such as 3.12 (default: the base image's, or each node's)."
+    "python",
+    "The Python version to build for, such as 3.12 (default: the version in the base image, or else the "
+    "versions installed on the nodes).",
 )
 BUILDER = Flag(
     "builder",
@@ -40,6 +42,8 @@ PLATFORM = Flag(
 
 def registries_file(session: Session) -> Path:
     """Returns the path of --registries, a file with the mirrors and credentials of image registries.
+
+    That flag is declared in `cli/flags.py`.
 
     Raises: UsageError if the flag is given and the file does not exist. The default file may be missing.
     """

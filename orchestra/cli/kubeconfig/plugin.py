@@ -31,8 +31,8 @@ API_GROUP: Final = "client.authentication.k8s.io"
 VERSION_VARIABLE: Final = "ORCHESTRA_EXEC_CREDENTIAL_VERSION"
 _WAIT_SECONDS: Final = 30.0
 _ANSWER_BYTES_MAX: Final = 4096
-# Windows' CREATE_NO_WINDOW and CREATE_NEW_PROCESS_GROUP.
-_DETACHED: Final = 0x0800_0200
+# Windows' process creation flags CREATE_NO_WINDOW and CREATE_NEW_PROCESS_GROUP.
+_WINDOWS_DETACH_FLAGS: Final = 0x0800_0200
 
 
 class PortTaken(OrchestraError):
@@ -77,7 +77,7 @@ def _start_forwarder(path: str) -> None:
     import subprocess
 
     detach_options: dict[str, Any] = (
-        {"creationflags": _DETACHED} if IS_WINDOWS else {"start_new_session": True}
+        {"creationflags": _WINDOWS_DETACH_FLAGS} if IS_WINDOWS else {"start_new_session": True}
     )
     with open(f"{path}.log", "wb") as log:
         subprocess.Popen(
@@ -119,8 +119,8 @@ def credential(path: str) -> dict[str, Any]:
         "token": profile.token,
         "clientCertificateData": profile.certificate,
         "clientKeyData": profile.key,
-        # The credentials do not really expire that soon. The time only makes the client run the plugin again,
-        # which restarts the forwarder if it has died.
+        # This is not the credentials' real expiry. It only makes the client run the plugin again after
+        # RENEWAL_SECONDS, which restarts the forwarder if it has died.
         "expirationTimestamp": time.strftime(
             "%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + RENEWAL_SECONDS)
         ),

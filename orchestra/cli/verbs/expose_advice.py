@@ -5,10 +5,10 @@ an Ingress for a host name, and `expose_host.py` calls this module once the Ingr
 issuer is either an ACME authority such as Let's Encrypt (`https.ACME`), or the cluster's own CA
 (`https.CLUSTER`).
 
-A "route" is one host and path of the Ingress, and its `RouteCheck` is the result of requesting it: the
-Ingress's addresses, and in `why_not` the reason why no answer came, or "". Among the reasons are NO_ANSWER
-(the request has timed out), NO_CERTIFICATE (the host has no certificate yet) and NO_CONTROLLER (no ingress
-controller has given the Ingress an address).
+A "route" is one host and path of the Ingress, and its `RouteCheck` is the result of requesting it.
+`addresses` are those in the Ingress's status, and `why_not` says why the application did not answer, or is ""
+if it did. Among the reasons are NO_ANSWER (the request has timed out), NO_CERTIFICATE (the host has no
+certificate yet) and NO_CONTROLLER (no ingress controller has given the Ingress an address).
 
 A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """
@@ -67,7 +67,7 @@ def advice_lines(
     issuer = issuer_of(ingress, route.host)
     # `is_loopback` expects HOST:PORT, so a dummy port is added.
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
-    # `failed_certificate` returns the failure to issue the host's certificate, if there was one. The HTTP URL
+    # `failed_certificate` returns the status of the host's certificate if issuing it has failed. The HTTP URL
     # is then shown instead of the HTTPS one. `port_of` reads that scheme's port from the Ingress's status.
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
@@ -137,7 +137,7 @@ async def wait_and_advise(
     outcomes = await asyncio.gather(*map(probe, routes))
     if unserved_reason := next((each.why_not for each in outcomes if not each.addresses), ""):
         # The Ingress has no address. The reason is the message of its Warning Events, or else NO_CONTROLLER.
-        # That one is no error, because a third-party controller may be slow, or publish no address.
+        # NO_CONTROLLER is only a warning, because a third-party controller may be slow or publish no address.
         if unserved_reason != NO_CONTROLLER:
             session.warn(
                 f"error: the ingress {metadata.name} is stored, but is not served: {unserved_reason}"

@@ -3,9 +3,9 @@
 Nodes and the command line use it to find the servers from which an image can be pulled.
 
 `member(section, key, type)` returns a value after checking its type, or the type's empty value if the key is
-missing. `members` does the same for a list, and `string_map` for a map of strings. DOCKER_HUB is the host in
-image names, docker.io, and DOCKER_HUB_SERVER is the host that serves them. `canonical_host` converts a host
-to lower case, and each of Docker Hub's names to DOCKER_HUB.
+missing. `members` does the same for a list, and `string_map` for a map of strings. Docker Hub is called
+docker.io in image names (DOCKER_HUB), but its API is at registry-1.docker.io (DOCKER_HUB_SERVER).
+`canonical_host` converts a host to lower case, and each of Docker Hub's names to DOCKER_HUB.
 """
 
 import re
@@ -86,7 +86,8 @@ class Registries:
             for number, (url, mirror_host) in enumerate(zip(mirror.urls, hosts, strict=True), 1):
                 mirrored_registry = "" if mirror_host == host else host
                 endpoint = self._endpoint(url, mirror_host, mirrored_registry)
-                # If another source follows, a server error moves on to it, instead of retrying this one.
+                # With `has_fallback`, the client tries the next source after a server error, instead of
+                # retrying this one.
                 endpoint = replace(endpoint, has_fallback=asks_registry or number < len(hosts))
                 yield ImageSource(mirror_host, _rewritten(reference.repository, mirror), [endpoint])
             if asks_registry:
@@ -147,8 +148,9 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
 
 
 def _boolean(section: Mapping[str, Any], key: str) -> bool:
-    """Returns a boolean setting. `read_settings` gives the string "true", which `plain_value` makes True."""
+    """Returns a boolean setting, or False if it is missing."""
     word = section.get(key)
+    # `read_settings` leaves scalars as strings. `plain_value` converts them, for example "true" to True.
     return member({key: plain_value(word) if isinstance(word, str) else word}, key, bool)
 
 

@@ -6,7 +6,8 @@ learner. Later, a task in `own_member.py` asks the cluster to promote it to a vo
 
 `settings.join` has the API addresses of running masters. `settings.peer_advertise` is the address at which
 the other Raft members will reach this one. `MasterKeys` holds this master's copy of the keyring, its own key
-pair, and the TLS certificate (`server_tls`) with which it also authenticates to other masters.
+pair, and the TLS certificate with which it also authenticates to other masters (`server_tls`, which is None
+in a cluster without TLS).
 """
 
 import asyncio
@@ -92,7 +93,7 @@ def _name_taken(settings: MasterSettings) -> OrchestraError:
 
 
 async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
-    """Fetches the cluster's cryptographic keys and saves them.
+    """Fetches the keyring and saves it.
 
     It authenticates with the join string, a line that `orchestra token create` prints and the user passes to
     the new master. It contains a token, and the public key of the cluster's certificate authority (`pin`),
@@ -101,8 +102,12 @@ async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
     Without a join string it sends no credentials, which a master accepts only from a process on its own
     machine that runs as root or as the master's Unix user.
     """
-    join = settings.join_string
-    credentials = Credentials(pinned_authority(join.pin), token=join.token) if join else Credentials()
+    join_string = settings.join_string
+    credentials = (
+        Credentials(pinned_authority(join_string.pin), token=join_string.token)
+        if join_string
+        else Credentials()
+    )
     async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
         try:
             # The response has the keyring, and `adopt` puts it into `keys`.
@@ -181,6 +186,7 @@ def _configuration(answer: api.MembersResponse) -> Configuration:
             member.name,
             tuple(member.peer_addresses),
             api_address=member.api_address,
+            # A master can also serve etcd's API, at this address.
             etcd_address=member.etcd_address,
             started=member.started,
             is_learner=member.learner,

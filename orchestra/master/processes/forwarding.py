@@ -116,6 +116,6 @@ async def _send(requests: AsyncIterator[object], call: Call) -> None:
 
 
 async def _refuse(context: Context, *, not_done: bool) -> None:
-    """Fails the call as Unavailable. `not_done` tells the client that it certainly had no effect."""
+    """Fails the call as Unavailable. If `not_done` is True, the client is told that it had no effect."""
     why = "the control plane of this master does not run now; retry"
     await abort(context, Unavailable(why, retry_after_ms=_RETRY_MS, not_done=not_done))

@@ -8,8 +8,8 @@ match conditions (`orchestra.objects.expressions`).
     program.evaluate({"self": {"replicas": 1, "max": 3}}, cel.CostBudget())
 
 Start reading at `environment.py`. `compiler/` turns an expression into a Python function, and `library/` has
-the functions that expressions can call. The first `compile` loads both, and the first regular expression
-loads the RE2 library. docs/cel.md explains which parts are third-party libraries.
+the functions that expressions can call. These two packages are imported by the first call of `compile`, and
+RE2 by the first regular expression. docs/cel.md explains which parts are third-party libraries.
 
 Among the exported names:
 
@@ -21,7 +21,7 @@ Among the exported names:
 - QUICK_COST is the cost that takes about ten milliseconds to evaluate. Callers first evaluate on asyncio's
   event loop with this budget. After `OutOfBudget`, they evaluate again in a thread with the full budget.
 - Cost estimates assume that a value without a size limit in its schema has REQUEST_BYTES_MAX bytes.
-- `escape` returns the name by which expressions refer to a property of a schema.
+- `escape` turns the name of a schema's property into a CEL identifier: `a-b` becomes `a__dash__b`.
 - `Optional` is CEL's optional value, and NONE the empty one.
 - `Lazy` is the CEL value of an admission policy's `variables`, each of which is computed at its first use.
 """

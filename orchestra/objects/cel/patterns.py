@@ -42,9 +42,10 @@ _BYTES_PER_INSTRUCTION: Final = 12
 _USUAL_INSTRUCTIONS_MAX: Final = _USUAL_BYTES // _BYTES_PER_INSTRUCTION
 # The charge for a pattern with a syntax error, in instructions.
 _SYNTAX_ERROR_COST: Final = 100
-# A CEL budget counts CPU time in units called "work". This many steps of a search are one unit.
+# A CEL budget counts CPU time in units called "work". One unit pays for compiling one instruction, or for
+# this many steps of a search.
 _STEPS_PER_WORK: Final = 256
-# A pattern within these three limits compiles in ten milliseconds, and so need not go to the worker.
+# A pattern within these three limits compiles within _QUICK_SECONDS, and so need not go to the worker.
 _QUICK_LENGTH: Final = 512
 _QUICK_CLASSES: Final = 8
 _QUICK_BYTES: Final = 32 << 10
@@ -160,10 +161,10 @@ def charged_to(spend: Spend) -> Iterator[None]:
 def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: bool = False) -> Pattern:
     """Compiles a pattern, or finds it in the cache. Raises: PatternError, and whatever `spend` raises.
 
-    spend: is called with the cost of each stage of compiling, in instructions. Before a slow stage, it is
-        called with _USUAL_INSTRUCTIONS_MAX. On the event loop this exceeds the budget on purpose: `spend`
-        raises, and the caller starts again in a thread. The slow stages are compiling with the large memory
-        limit, and waiting for the worker on the event loop.
+    spend: is called with the cost of each stage of compiling, in instructions. Two stages must not run on the
+        event loop: compiling with the large memory limit, and waiting for the worker. To get the caller into
+        a thread first, `spend` is called with _USUAL_INSTRUCTIONS_MAX. This exceeds any budget on the event
+        loop, so `spend` raises, and the caller starts again in a thread.
     only_validate: True if the caller only checks that the pattern is valid. On the event loop, a pattern that
         would go to the worker is then compiled in this process, and does not force the caller into a thread.
     """
@@ -183,6 +184,7 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: 
     except _NeedsThread:
         if not only_validate:
             spend(_USUAL_INSTRUCTIONS_MAX)
+        # The caller only validates, or its `spend` has not raised. Compile here, without the worker.
         result = _compile(pattern, _USUAL_BYTES)
     except ImportError as missing:
         raise PatternError(

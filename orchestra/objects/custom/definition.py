@@ -25,7 +25,7 @@ class CustomDefinition(KindDefinition):
     needs it. It uses the names in `status.acceptedNames`, or those in the spec until any are accepted.
     """
 
-    # The versions that have `served: true`. There may be none. The base class calls them forms.
+    # The versions that have `served: true`. There may be none.
     forms: Sequence[CustomVersion]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, CustomVersion]
@@ -45,7 +45,8 @@ class CustomDefinition(KindDefinition):
         if sum(entry.storage for entry in spec.versions) != 1:
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" needs exactly one storage version')
         self._revision = _revision_key(crd)
-        # The kind's names and scope, without a schema. Revisions that agree on these share one instance.
+        # The kind's names and scope, without a schema. `added_kind` returns the same object for the same
+        # arguments, so `kind` usually stays identical from one revision to the next.
         self.kind = added_kind(spec.group, names.kind, names.plural, namespaced=spec.scope == "Namespaced")
         # The conversion webhook, or None if `spec.conversion.strategy` is not Webhook.
         self.webhook: apiextensions.WebhookConversion | None = (

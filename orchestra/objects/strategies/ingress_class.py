@@ -24,7 +24,7 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
     """The strategy for IngressClasses. spec.controller is immutable."""
 
     columns = ("NAME", "CONTROLLER", "PARAMETERS", "AGE")
-    # The descriptions of the fields, for `explain` and OpenAPI. Ingress and NetworkPolicy share this table.
+    # The descriptions of the fields, for `explain` and OpenAPI.
     docs = TRAFFIC_DOCS
 
     def set_defaults(self, obj: networking.IngressClass) -> None:

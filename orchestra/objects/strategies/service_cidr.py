@@ -25,12 +25,12 @@ DOCS = {
 }
 # Unlike Kubernetes, Orchestra keeps the cluster's other network settings in annotations of the default
 # ServiceCIDR, which is named "kubernetes" (`ranges.KUBERNETES`). This maps each annotation to a parser that
-# raises ValueError for an invalid value.
+# raises ValueError for an invalid value. `ranges.split` splits a value at its commas.
 #   POD_CIDRS        the ranges of pod addresses, such as 10.244.0.0/16, separated by commas
-#   POD_CIDR_LIMITS  the widest ranges, such as 10.192.0.0/10, to which used-up pod ranges may grow
+#   POD_CIDR_LIMITS  the ranges, such as 10.192.0.0/10, within which Orchestra doubles a full pod range
 #   DOMAIN           the cluster's DNS domain
 #   POOL             the address pool for LoadBalancer Services
-#   FORMER_POOL      earlier values of POOL, kept while Services still have addresses from them
+#   FORMER_POOL      earlier values of POOL; a controller clears them once no Service has such an address
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
     ranges.POD_CIDR_LIMITS: lambda text: (

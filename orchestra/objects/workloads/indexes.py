@@ -39,6 +39,7 @@ class Indexes:
         for part in text.split(","):
             found = _RANGE.fullmatch(part)
             each = range(int(found[1]), int(found[2] or found[1]) + 1) if found else range(0)
+            # The range is empty if the part is malformed, or runs backwards like `5-3`.
             if not each or (ranges and each.start < ranges[-1].stop):
                 raise ValueError("must be numbers and ranges in rising order, such as 1,3-5,7")
             ranges.append(each)

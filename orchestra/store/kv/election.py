@@ -47,7 +47,7 @@ class LeaderTerm(Protocol):
         ...
 
     async def over(self) -> None:
-        """Waits until the term may have ended. The leader must then stop its controllers."""
+        """Waits until this master can no longer be sure that it leads. It must then stop its controllers."""
         ...
 
 

@@ -52,8 +52,9 @@ def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], Key
     compacted = machine.compact_revision
     # The oldest revision whose state is still known. FIRST_REVISION is that of a new, empty store.
     since = max(compacted, FIRST_REVISION)
-    # A cheap copy-on-write copy of all current KeyValues.
+    # A cheap copy-on-write copy of all current keys with their values.
     snapshot = machine.keys()
+    # The changes after `since`, oldest first. Each has the new KeyValue (`kv`) and the old one (`prev_kv`).
     events = machine.history.after(since)
 
     def compute() -> KeyspaceHash:

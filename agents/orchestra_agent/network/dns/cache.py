@@ -102,7 +102,7 @@ class AnswerCache:
             self._add(question, _Entry(b"", now, now, now + RETRY_DELAY_WITHOUT_STALE_S))
 
     def expire_all(self, now: float) -> None:
-        """Marks every answer as expired, so that each question is forwarded again when it is next asked."""
+        """Marks every answer as expired. It is called when the list of upstream resolvers has changed."""
         for entry in self._entries.values():
             entry.expires_at = min(entry.expires_at, now)
             entry.retry_at = 0

@@ -97,7 +97,8 @@ class IngressManager:
         self._relay = ProxyPod(
             RELAY, self._folder / "relay", relay.RelayController, context, registry, start_pod
         )
-        # Chooses the listening ports. Its method `confirm` records that the proxy now listens on them.
+        # Chooses the listening ports. `confirm` records that the proxy now listens on them, and `assignment`
+        # has the ports that were last confirmed.
         self._listening = ListeningPorts(
             context.settings, self._folder / "ports", network.firewall, self._record_event
         )
@@ -142,9 +143,9 @@ class IngressManager:
             self._save_routes(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            # The master sends a full list of routes after each connect, and that list is still incomplete.
-            # `is_synced` means that all Services have arrived. A newly elected leader may complete the routes
-            # much later than that.
+            # The master sends a full list of Services and routes after each connect. Some routes are missing
+            # so far. `is_synced` means that everything else has arrived. A newly elected leader may send its
+            # routes much later, because it has to compute them first.
             if self.pieces.is_synced and self._is_current:
                 # Meanwhile the proxy keeps its old routes, but must follow changes of their endpoints.
                 return self._progress.task_until_applied(pending)
@@ -209,15 +210,17 @@ class IngressManager:
     @property
     def _pods(self) -> tuple[ProxyPod, ...]:
         """The proxy's pod, and then the relay's if one is needed. Clients connect to the last of these."""
-        # The layout, which has the node's address ranges, is None while the node has no pod network.
+        # The layout has the address ranges of the pod network. It is None while the node has no such network,
+        # in which case its pods use the node's IP address.
         needs_relay = netns.pod_network.is_rootless and self._network.pods.layout is not None
         return (self._proxy, self._relay) if needs_relay else (self._proxy,)
 
     async def _reconcile_pods(self, program: HAProxyProgram) -> bool:
-        """Starts missing pods, and configures those that run. Returns whether all of them run."""
+        """Starts missing pods, and configures those in which HAProxy answers. Returns whether all answer."""
         pods = self._pods
         environment = self._environment(program)
         if self._relay not in pods:
+            # `at_once` means that HAProxy does not finish its open requests first.
             await self._relay.stop(at_once=True)
         ready = [pod for pod in pods if await pod.reconcile(program, environment)]
         # Even without current routes, reconfigure a proxy that listens on a former IP address of the node.
@@ -333,7 +336,7 @@ class IngressManager:
         )
 
     async def _choose_ports(self, *, is_bound: bool) -> PortAssignment:
-        """Chooses the port of each front. `is_bound` means that a proxy listens on the last chosen ports."""
+        """Chooses the port of each front. `is_bound` means that a proxy listens on the confirmed ports."""
         fronts = self.pieces.fronts.values()
         address = self._context.node.address
         return await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)
@@ -353,7 +356,6 @@ class IngressManager:
             layout,
             unreachable_nodes,
             nodes,
-            # The cluster's DNS domain, such as cluster.local.
             domain=network.pods.domain,
         )
         # Keep the old object if it is equal, because it caches derived values.
@@ -368,7 +370,7 @@ class IngressManager:
                 dict(pieces.hosts),
                 dict(pieces.certificates),
                 self._endpoints.refresh(pieces.backends, self._node_facts),
-                # The proxy connects to pods from these addresses, one for each IP family.
+                # The proxy connects to pods from these addresses, so that NetworkPolicies can recognize it.
                 sources=tuple(str(family.proxy_address) for family in families),
             )
             self._add_scale_to_zero()

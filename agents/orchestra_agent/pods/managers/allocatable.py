@@ -40,9 +40,8 @@ class Allocatable:
     def resources_for(self, uid: str) -> NodeResources:
         """Returns the allocatable resources, and how much of them all pods except the pod `uid` request."""
         if uid.startswith(PROXY_UID_PREFIX):
-            # This is a static pod of Orchestra's ingress proxy. The scheduler does not place these pods, so
-            # they do not count against other pods. They are always admitted, because an empty NodeResources
-            # limits nothing.
+            # This is a static pod of Orchestra's ingress proxy. These pods are always admitted, because an
+            # empty NodeResources limits nothing. The loop below does not count their requests either.
             return NodeResources()
         used = {"pods": 0}
         for worker in self._registry.active_workers():

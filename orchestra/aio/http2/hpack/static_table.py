@@ -1,6 +1,6 @@
-"""The static table of HPACK, HTTP/2's header compression. Its first entry has the index 1.
+"""The static table of HPACK, HTTP/2's header compression.
 
-Source: RFC 7541 appendix A.
+HPACK counts from 1, so its entry N is `STATIC_TABLE[N - 1]`. Source: RFC 7541 appendix A.
 """
 
 from typing import Final

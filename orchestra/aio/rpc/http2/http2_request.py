@@ -61,7 +61,7 @@ class Http2Request(HttpRequest):
         stream: Http2Stream,
         request_headers: RequestHeaders,
     ) -> None:
-        # `origin` has the connection's socket, whether it uses TLS, and its authenticated caller.
+        # From `origin`, the handler learns about the connection: its socket, and whether it uses TLS.
         super().__init__(
             request_headers.method, request_headers.path, request_headers.headers, connection.origin
         )
@@ -87,7 +87,8 @@ class Http2Request(HttpRequest):
         `ended` means that the request has no body.
         """
         self._has_request_ended = ended
-        # `calls` has all open requests, both gRPC and plain HTTP.
+        # `calls` has all open requests, both gRPC and plain HTTP. If there are too many, `can_accept_call`
+        # refuses those of connections that have more than an equal share.
         self._server.calls.add(self)
         if self._server.can_accept_call(self._connection.http2):
             self.task = asyncio.Task(self._run(handler), loop=self._connection.loop)
@@ -163,10 +164,10 @@ class Http2Request(HttpRequest):
         self._close()
         if not stream.remote_ended:
             # The client is still sending a body that the handler has not read. An UnreadBody takes over the
-            # stream's events, and discards the rest.
+            # stream's events. It discards the rest, and resets the stream if that exceeds a size limit.
             sender.set_reader_bytes(stream, 0)
             stream.owner = unread_body = UnreadBody(sender, stream)
-            # The bytes that were already buffered count as discarded too.
+            # The bytes that were already buffered count towards that limit too.
             unread_body.drop(unread)
 
     def _header_block(self, status: int, headers: Headers) -> bytes:
@@ -216,7 +217,8 @@ class Http2Request(HttpRequest):
 
     async def begin(self, status: int, headers: Headers) -> None:
         self._check_open()
-        # Once the status is sent, the handler can only stream the body, and not return an HttpResponse.
+        # `has_begun` means that the status has been sent. The handler must then stream the body, and cannot
+        # return an HttpResponse.
         self.has_begun = True
         self._connection.sender.send_headers(self._stream, self._header_block(status, headers))
         self._connection.flush_soon()

@@ -26,7 +26,7 @@ from orchestra.security.access.calls import AccessRule, any_user, requires_orche
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_API_GROUP, Attributes
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 
-# The kinds that register webhooks or aggregated API servers.
+# The kinds that register webhooks (a CustomResourceDefinition for conversion) or aggregated API servers.
 _EXTENSIONS: Final = (
     MUTATING_WEBHOOK_CONFIGURATION,
     VALIDATING_WEBHOOK_CONFIGURATION,
@@ -112,8 +112,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     # Overview, Why and WhyUrl summarize the cluster, and explain an object's state and a URL's routing.
     # History returns the resource usage and events of the last 24 hours. These handlers omit what the caller
-    # may not read. CopyHistory streams that history to another master, and AddMarks records in it the changes
-    # that users have made. These two handlers refuse every caller that is not a master.
+    # may not read. With CopyHistory a master copies that history from the leader, and with AddMarks it tells
+    # the leader which objects users have changed. These two handlers refuse callers that are not masters.
     "insight.v1.Insight": dict.fromkeys(
         ("Overview", "Why", "WhyUrl", "History", "CopyHistory", "AddMarks"), any_user
     ),
@@ -140,7 +140,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     "backups.v1.Backups": {
         "Read": _read_backup_rule,
-        # HasVolume asks whether a volume's node has its data. PutVolume uploads that data from a backup.
+        # HasVolume asks whether a volume's data is still on its node. PutVolume uploads it from a backup.
         "HasVolume": requires_orchestra_right("get", "snapshots"),
         "PutVolume": _admin_rule("update", "snapshots"),
     },
@@ -149,8 +149,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # The Push calls deliver logs, exec streams and resource usage that a master has asked for. They must
         # present a random ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
-        # When an agent dies, the parent process of the node's containers reports that they are still running.
-        # It calls either Vouch, which returns at once, or Attend, which stays open until an agent is back.
+        # If an agent dies, the process that started the node's containers reports that they are still
+        # running. It calls Vouch, which returns at once, or Attend, which stays open while there is no agent.
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         # Returns other nodes from which the layers of an image can be downloaded.
         "FindImage": requires_right(CONNECT_AGENT),
@@ -192,7 +192,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
 def rules_for(kinds: Registry) -> Mapping[str, AccessRule]:
     """Returns the rule of each method, by its gRPC path. `kinds` has the kinds that the master serves."""
     return {
-        # The keys of RIGHTS are method names.
+        # The keys of RIGHTS are the names of the methods that work on any kind, such as Get and List.
         **{f"/orchestra.api.v1.Objects/{method}": access_rule_for(kinds, method) for method in RIGHTS},
         **{
             f"/orchestra.{service}/{method}": rule

@@ -35,7 +35,7 @@ class StaticFile(NamedTuple):
     """A file, ready to be sent."""
 
     headers: Headers
-    # Quoted, and without the prefix `W/` that it has in the header.
+    # The ETag with its quotes. The header adds the prefix `W/`, which marks it as a weak ETag.
     etag: str
     # The content, compressed with gzip.
     compressed: bytes

@@ -22,7 +22,11 @@ from orchestra.store.objects import ObjectStore
 def add_monitoring(
     routes: Routes, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams
 ) -> None:
-    """Adds the routes. `usage` provides CPU and memory metrics, and `pod_streams` opens streams to nodes."""
+    """Adds the routes.
+
+    `objects` reads API objects, `usage` provides CPU and memory metrics, and `pod_streams` opens streams to
+    nodes.
+    """
     api = UsageApi(usage, objects.clock)
     version = "metrics.k8s.io/v1beta1"
     node_handlers = {"get": api.nodes, "list": api.nodes}

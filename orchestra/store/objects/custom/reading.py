@@ -113,8 +113,8 @@ class ConvertingWatch(ObjectWatch[Any]):
     """A watch whose events are converted to one version. Iterating raises InternalError if that fails.
 
     All watchers share the same event objects. Each event has a dictionary, `versions`, that caches its
-    converted copies by `version.serial`, a unique number. `with_object` makes such a copy: it replaces an
-    event's type and the bytes of its object.
+    converted copies. Its key is `version.serial`, a number that identifies the CustomVersion. `with_object`
+    makes such a copy: it replaces an event's type and the bytes of its object.
 
     `store` is the key-value store, wrapped so that each call has a deadline. `initial` says whether to begin
     with events for the existing objects. If it is None, the watch does so when `revision` is 0.
@@ -151,6 +151,7 @@ class ConvertingWatch(ObjectWatch[Any]):
 
     @property
     def revision(self) -> int:
+        """The store's revision up to which all events have been returned to the caller."""
         return super().revision if self._pending_batch is None else self._revision_before
 
     async def __anext__(self) -> ObjectBatch:
@@ -188,6 +189,7 @@ class ConvertingWatch(ObjectWatch[Any]):
 
         An object that begins to match is ADDED, and an object that stops matching is DELETED.
         """
+        # `previous` is the object before the change, or None if that revision has been compacted.
         earlier = [each.previous if each.type == "MODIFIED" else None for each in events]
         converted = iter(
             await self._converter.served([obj for obj in earlier if obj is not None], self._version)

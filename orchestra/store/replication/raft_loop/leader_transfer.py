@@ -39,7 +39,8 @@ HIGH_LATENCY_SECONDS: Final = 0.05
 LATE_TICK_SECONDS: Final = HIGH_LATENCY_SECONDS / 10
 # A successor's quorum latency has to be lower than the leader's by at least this factor.
 IMPROVEMENT_FACTOR: Final = 2
-# How long a member has to lead before it may hand over to one with a lower latency. Each attempt doubles it.
+# How long a member has to lead before it may hand over to one with a lower latency. This time doubles with
+# each attempt, up to the maximum.
 COOLDOWN_SECONDS: Final = 10.0
 COOLDOWN_SECONDS_MAX: Final = 3600.0
 # How long a peer's report of its quorum latency stays valid.
@@ -112,7 +113,8 @@ class LeaderPlacement:
     def record_tick(self, now: float, late_seconds: float) -> None:
         """Marks this member as overloaded if a tick was late.
 
-        Delays from overload must not cause a transfer, because the load would move to the new leader.
+        Delays from overload must not cause a transfer: the new leader would get the same requests, and be
+        overloaded too.
         """
         if late_seconds > LATE_TICK_SECONDS:
             self._overloaded_until = now + PROBE_SECONDS
@@ -173,14 +175,17 @@ class LeaderTransferrer:
 
     @property
     def slow_disks(self) -> Mapping[int, float]:
-        """On the leader: for each follower with a slow disk, the seconds of its slowest recent write."""
+        """On the leader: for each follower with a slow disk, the seconds of its slowest recent write.
+
+        It is only used to report the followers' conditions, and does not affect transfers.
+        """
         return self._slow_disks
 
     def handle_probe(self, probe: LatencyProbe) -> None:
         """Answers a peer's probe. The echo also reports whether this member's disk is slow.
 
-        `slow_write_ms` is the duration of the slowest write of the last minute. It is 0 if all those writes
-        took less than a second.
+        `slowest_recent_seconds` returns the duration of the slowest write of the last minute, or 0 if all
+        those writes took less than a second.
         """
         now = self._time()
         echo = self._placement.handle_probe(probe, now, self._core.configuration.voters)

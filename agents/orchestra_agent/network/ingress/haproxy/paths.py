@@ -47,18 +47,20 @@ def _regsub(pattern: str, replacement: str, flags: str = "") -> str:
 # A sample expression for the request's path with each run of slashes merged.
 _MERGED_PATH: Final = "path," + _regsub(f"{_SLASH}++", "/", "g")
 # A sample expression for the normalized path. To keep the bytes of _KEPT_ENCODED encoded, it first turns, for
-# example, "%20" into "%2520", which `url_dec` decodes to "%20". The last step puts "%3f" in upper case.
+# example, "%20" into "%2520", which `url_dec` decodes to "%20". The last step turns "%3f" into "%3F", because
+# `normalized_path` writes escapes in upper case.
 _NORMALIZED_PATH: Final = ",".join(
     (_MERGED_PATH, _regsub("%(?=[01].|2[035]|[37]f)", "%25", "gi"), "url_dec", _regsub("%3f", "%3F", "g"))
 )
 
-# Matches the paths that may need normalization. All other paths are already normalized. The frontend in
-# `files.py` first stores the raw path in the HAProxy variable txn.path.
+# Matches the paths that may need normalization. All other paths are already normalized. When HAProxy's
+# frontend evaluates this, the variable txn.path still holds the raw path.
 UNUSUAL_ACL: Final = "acl unusual var(txn.path) -m sub " + " ".join(
     map(escape_word, ("%", "//", "/.", "\\", "#"))
 )
 # A fragment, an encoded null byte, or a percent sign that starts no valid escape.
 _MALFORMED: Final = escape_word("#|%00|%(?![0-9a-fA-F]{2})")
+# A segment `.` or `..` in which at least one dot is percent-encoded.
 _ENCODED_DOTS: Final = escape_word(rf"/(?:%2[eE]{_DOT}?|\.%2[eE])(?:/|$)")
 # The frontend rules that reject ambiguous paths, and store the normalized path in txn.path. By then the
 # frontend has looked up a route for the raw path, and stored it in the variable txn.to. These rules unset
@@ -112,7 +114,8 @@ def path_rewrite_rules(change: routes.PathChange, match: routes.Match) -> list[s
         return [f"http-request set-path {escape_word(escape_format(path))}"]
     segments = 0 if is_pattern else normalized_path(match).rstrip("/").count("/")
     prefix = path.rstrip("/")
-    # The converters that remove the matched segments, and leave the rest with a leading slash.
+    # The first converter removes the matched segments. The second turns the slash that begins the rest, which
+    # may be encoded, into "/". If the new prefix is empty, it also ensures exactly one leading slash.
     rest = (
         _regsub(f"^(?>{_SLASH}++.+?(?={_SLASH}|$)){{{segments}}}", ""),
         _regsub(f"^{_SLASH}" if prefix else f"^{_SLASH}*", "/"),

@@ -1,8 +1,9 @@
 """Decides which ControllerRevision holds a workload's pod template, and which old revisions to delete.
 
-These pure functions serve the StatefulSet and DaemonSet controllers, through
-`workloads/controller_revisions.py`. A revision has the hash of its template in the label REVISION_LABEL
-("controller-revision-hash") and at the end of its name. `hash_of` reads the label or, without one, the name.
+The StatefulSet and DaemonSet controllers use these pure functions. A revision stores its template as JSON in
+`data`, which `revision_data` encodes and `template_in` decodes. The template's hash is in the label
+REVISION_LABEL ("controller-revision-hash") and at the end of the revision's name. `hash_of` reads the label
+or, without one, the name.
 """
 
 from collections.abc import Callable, Container, Sequence

@@ -15,14 +15,16 @@ from orchestra.control.edge.gateways.plans.inputs import Fact, ResourceRef
 # The range lies above the NodePorts and Linux's ephemeral ports.
 TARGET_PORTS: Final = range(61_000, 65_536)
 # The planner recomputes a Gateway's desired state when one of its inputs changes. A `Fact` is an input's key.
-# This one is an input of each Gateway that got no target port, and counts as changed when a port is freed.
+# A Gateway that got no target port depends on this key. The planner marks the key as changed whenever a port
+# is freed, so that the Gateway gets another try.
 FREE_PORT_FACT: Final[Fact] = ("free target port",)
 
 
 class TargetPorts:
     """The allocator.
 
-    The search for a free port starts at a hash of the Gateway and its port, so freed ports are rarely reused.
+    The search for a free port starts at a hash of the Gateway and its port. So a port that was just freed is
+    unlikely to go to another Gateway.
     """
 
     def __init__(self, ports: range = TARGET_PORTS) -> None:
