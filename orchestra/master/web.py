@@ -79,15 +79,15 @@ class HttpDispatcher:
 
     async def _open_rest(self) -> "RestApi":
         assembly = await import_in_thread("orchestra.api.rest.assembly")
-        # `contact.problem` is an error message while this master cannot reach a majority of the masters, or
-        # its copy of the store does not keep up with the Raft leader's. Otherwise it is "".
+        # `contact` tracks whether this master is cut off from the Raft leader. Its `problem` is an error
+        # message while this master cannot reach a majority of the masters, or its copy of the store does not
+        # keep up with the leader's. Otherwise it is "".
         contact = self._backend.contact
-        # A concurrent request may have created it during the import.
+        # A concurrent request may have set `_rest` during the import.
         if self._rest is None:
             self._rest = assembly.rest_api(
                 self._objects, self._server(), self._backend.gate, lambda: contact.problem
             )
-            # When this master loses contact with the others, its watches end, and clients reconnect
-            # elsewhere.
+            # End the watches when this master is cut off, so that their clients reconnect to another master.
             contact.on_loss.append(self._rest.end_watches)
         return self._rest

@@ -10,7 +10,7 @@ from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
-from orchestra.store.persistence.backup_archive import store_bytes
+from orchestra.store.persistence.backup_archive import snapshot_length
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.snapshots import read_chunks
 from orchestra.store.replication.backups.offline import save_offline
@@ -22,7 +22,7 @@ from tests.released.stored import KEYS, kinds, lost, objects, printed, released_
 def machine_of(backup: Path) -> KvStateMachine:
     """Reads the store of a backup. Since 0.5.0, the pushed images follow it in the same file."""
     disk = SystemDisk()
-    return read_machine(read_chunks(disk, backup, None, "", store_bytes(disk, backup)), backup)[1]
+    return read_machine(read_chunks(disk, backup, None, "", snapshot_length(disk, backup)), backup)[1]
 
 
 async def check(release: Path, backup: Path, *, status_differs: tuple[str, ...] = ()) -> None:

@@ -2,8 +2,11 @@
 
 The node agent runs these checks when it sets up the node's network. If one of them fails, pods use the
 machine's own network instead. Each check returns a message for users about the obstacle, or "" if there is
-none. A rootless agent runs as an ordinary user. It creates a user namespace, and within that a network
-namespace for its pod network. `in_pod_network` runs a function in that namespace, if the agent has one.
+none.
+
+A rootless agent runs as an ordinary user. It creates a user namespace, and within that a network namespace
+for its pod network. `netns.pod_network` describes that namespace, and its `is_rootless` is true only if the
+agent has one. `in_pod_network` then runs a function in it.
 
 A `NetworkLayout` has the node's InternalIP (`address`), the names of its network devices (`names`), and the
 cluster's address ranges in each IP family.
@@ -31,14 +34,13 @@ def check_agent(network_flag: str, isolation: str) -> str:
     """Checks that the agent's flags, privileges and tools allow a pod network.
 
     `network_flag` is the value of --network, and `isolation` is how the container runtime isolates pods.
-    `netns.pod_network` describes a rootless agent's network namespace.
     """
     if network_flag == HOST:
         return "the agent runs with --network=host"
     if not is_host_root() and not netns.pod_network.is_rootless:
         user_namespace_error = user_ids.agent_namespace.why_not
         network_namespace_error = netns.pod_network.unavailable_reason
-        # NOT_ROOT is a general message, for the case that neither error was recorded.
+        # These messages say why a namespace could not be created. NOT_ROOT is the fallback if both are "".
         return user_namespace_error or network_namespace_error or NOT_ROOT
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
@@ -63,7 +65,10 @@ def check_address(layout: NetworkLayout) -> str:
 
 @netns.in_pod_network
 def check_overlap(layout: NetworkLayout) -> str:
-    """Checks that the cluster's CIDRs overlap none of the machine's networks. Blocks. Raises: OSError."""
+    """Checks that the cluster's CIDRs overlap none of the machine's networks. Blocks. Raises: OSError.
+
+    For a rootless agent, only the routes inside its own network namespace count.
+    """
     with Rtnetlink() as kernel:
         routes = kernel.routes()
         return find_overlap(layout, routes, {link.ifindex: link.name for link in kernel.links()})
@@ -72,10 +77,10 @@ def check_overlap(layout: NetworkLayout) -> str:
 def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[int, str]) -> str:
     """Does the work of `check_overlap` for the given routes. `links` maps each ifindex to a device name."""
     for route in routes:
-        # The cluster's address ranges in the route's IP family. `route.to` is the route's destination.
-        # ORCHESTRA_PROTOCOL is the routing protocol number that marks the routes that agents have added.
+        # The cluster's address ranges in the IP family of the route's destination, `route.to`.
         family = layout.family(route.to.version)
         device = links.get(route.link, "")
+        # ORCHESTRA_PROTOCOL is the routing protocol number that marks the routes that agents have added.
         if family is None or route.protocol == ORCHESTRA_PROTOCOL or route.to.prefixlen < _PREFIX_LENGTH_MIN:
             continue
         # Each agent has a network device, its "gateway device", whose address is its pods' default gateway.

@@ -91,10 +91,10 @@ class Security:
     of_image: bool = False
     # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
     apparmor: str = ""
-    # Whether a volume is mounted over the image's /etc/passwd or /etc/group. The user and the groups are
-    # still looked up in the image's own files.
+    # Whether a volume is mounted over the image's /etc/passwd or /etc/group. If so, the runtime bypasses the
+    # volume, and looks up the user and the groups in the image's own files.
     hides_accounts: bool = False
-    # Whether the capabilities are ambient, so that a user other than root has them in every program.
+    # Whether the capabilities become ambient, so that a user other than root keeps them across execve(2).
     is_ambient: bool = False
     # Whether the scheduling policy is SCHED_BATCH, whose threads preempt no others on waking: see sched(7).
     is_batch: bool = False
@@ -108,12 +108,12 @@ class Root:
     #   "image"     the image in `layers`
     #   "node"      an overlay of the node's files, so that the container's writes do not reach the node
     #   "live"      the node's files without an overlay: read-only, and the node's changes show at once
-    #   "programs"  only the node's paths in `shown`, read-only
+    #   "programs"  only those paths of the node that the field `shown` lists, read-only
     base: str = "node"
-    # The directories of the image's layers, the lowest first. If `base` is not "image", they are optional,
-    # and hold only an application's own files: their directory /app is mounted at /app in the container.
+    # The directories of the image's layers, the lowest first. With another base than "image", there may still
+    # be layers, which hold an application's own files. Only their directory /app is mounted, at /app.
     layers: tuple[str, ...] = ()
-    # The image's VOLUMEs. Each becomes a mount that is removed with the container.
+    # The paths of the image's VOLUME instructions. Each gets a volume that is deleted with the container.
     image_volumes: tuple[str, ...] = ()
     # With the base "programs": the paths of the node's programs and libraries, which the container may see.
     shown: tuple[str, ...] = ()
@@ -160,7 +160,7 @@ class VolumeMount:
     volume: str
     # Whether later mounts of the host below `source` appear in the container too (HostToContainer).
     follows_host: bool = False
-    # The kind of volume, or "" if it is none of these:
+    # The kind of volume, which affects details such as the mount's flags. It is "" or one of:
     #   "node"            a hostPath
     #   "remote"          an NFS export or a block device
     #   "disk", "memory"  an emptyDir
@@ -468,8 +468,8 @@ class Runtime(Protocol):
         The master then waits for a new agent instead of replacing the pods.
 
         call: the request, already encoded as HTTP/2 frames, because the spawner has no gRPC library.
-        hold_s: how long the spawner keeps the call open. If it breaks earlier, the master can tell that the
-            whole machine has gone down.
+        hold_s: how long the spawner keeps the call open. If the connection breaks before then, the master can
+            tell that the spawner is gone too, because the whole machine has gone down.
         tls: the server's name, and the files of the CA bundle, the certificate and the key. Empty for no TLS.
 
         Returns False if the spawner is of release 0.3.0, which cannot keep the call open.

@@ -1,4 +1,7 @@
-"""Validates the names in an X.509 certificate, and matches them against a host, as Go's crypto/x509 does."""
+"""Validates the names in an X.509 certificate, and matches them against a host.
+
+It follows Go's crypto/x509, so that Orchestra accepts the same certificates of webhooks as Kubernetes.
+"""
 
 import ipaddress
 import re
@@ -10,7 +13,7 @@ IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 # Labels of visible ASCII characters other than the dot, separated by dots.
 _DOMAIN: Final = re.compile(r"[!-\-/-~]+(?:\.[!-\-/-~]+)*")
-# A stricter syntax, for host names. `matches_host` applies wildcards only to names that have it.
+# A stricter syntax, for host names. `matches_host` honors a wildcard only if both names follow this syntax.
 _HOST: Final = re.compile(r"[a-z0-9_][a-z0-9_-]*(?:\.[a-z0-9_][a-z0-9_-]*)*")
 # The two forms of a mailbox's local part. Source: RFC 2821, §4.1.2.
 _QUOTED_MAILBOX: Final = re.compile(r'"((?:[^\0\t\n\r"\\]|\\[^\0\n\r])*)"@(.*)', re.DOTALL)

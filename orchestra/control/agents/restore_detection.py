@@ -34,8 +34,8 @@ from orchestra.store.objects.authors import EXEMPT, writing_as
 
 log = get_logger("agents")
 
-# The store key for the cluster's id. After the id come a space and, if there was a restore, its wall time in
-# nanoseconds.
+# The store key that records the cluster's id as a leader last saw it. In the value, the id is followed by a
+# space and, if there was a restore, by its wall time in nanoseconds.
 _KEY: Final = b"/orchestra/origin"
 # Agents that connect later than this after a restore are not notified of it.
 _RECENT_MS: Final = 60_000
@@ -142,7 +142,7 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
         changed.set()
 
     # This calls `slice_changed` for each cached EndpointSlice before it returns, and later for each change.
-    # "In slices" means time slices: other tasks can run between the calls.
+    # The "slices" in the method's name are time slices, not EndpointSlices: other tasks can run meanwhile.
     unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
     try:
         with contextlib.suppress(TimeoutError):

@@ -2,9 +2,9 @@
 
 `controller.py` builds a `ScalingInput`, and `plan.fill_plan` fills a `ScalingPlan` from it. The *provider* is
 the administrator's program that starts and stops machines. A `NodeShape` is a kind of node that it offers,
-and to *order* nodes is to request them from the provider. `PodShape` is unrelated: it is the scheduler's
-summary of a pod's requests and constraints. A pod is *movable* unless it is a DaemonSet's pod or a static
-pod.
+and to *order* nodes is to request them from the provider. A `PodShape`, which `shape_of` computes, is
+unrelated: it is the scheduler's summary of a pod's requests and constraints. A pod is *movable* unless it is
+a DaemonSet's pod or a static pod.
 
 The scheduler also provides `ClusterView`, its record of the nodes and the pods placed on them, and
 `SchedulingCycle`, which filters and scores these nodes for one pod.
@@ -53,7 +53,7 @@ class ScalingInput:
     records: Mapping[str, ShapeRecord] = field(default_factory=dict)
     # The names of the nodes that the last plan found unneeded.
     unneeded: Collection[str] = ()
-    # The subset that has been unneeded for long enough to be drained.
+    # Those nodes in `unneeded` that have been unneeded for long enough to be drained.
     overdue: Collection[str] = ()
     # Counts the plans, so that successive plans examine different nodes of a large cluster.
     plan_number: int = 0
@@ -87,7 +87,8 @@ class ScalingPlan:
     unplaceable: list[tuple[core.Pod, str]] = field(default_factory=list)
     # The nodes whose pods fit elsewhere.
     unneeded: set[str] = field(default_factory=set)
-    # The nodes that must stay even if they are idle, each with the reason, such as a local volume's data.
+    # The nodes that must stay even if they are idle, each with the reason, such as a local volume's data. The
+    # controller reports the reason in an Event.
     kept: dict[str, str] = field(default_factory=dict)
     # By node: the stage that its removal has now reached ("draining", "removing" or "removed"), which is
     # stored in an annotation, and the reason. The stage "" cancels the removal.
@@ -98,7 +99,8 @@ class ScalingPlan:
     drained: dict[str, list[str]] = field(default_factory=dict)
     # The Node objects to delete, because the provider has removed their machines.
     delete: list[str] = field(default_factory=list)
-    # How many successive plans it takes to examine every node for removal. One plan examines only some.
+    # One plan examines only some nodes for removal. This is how many successive plans it takes to examine all
+    # of them, and so how many plans the controller makes after a change in the cluster.
     rounds: int = 1
 
 

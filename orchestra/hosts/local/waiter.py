@@ -8,8 +8,8 @@ This program's arguments are:
     TITLE  PID,PID,...  FILE...  --  COMMAND...
 
 TITLE only identifies the process in `ps`. There is work when SIGINT or SIGTERM arrives, when one of the child
-processes with these PIDs has exited, or when one of the FILEs exists. The caller has blocked both signals,
-and they stay blocked.
+processes with these PIDs has exited, or when one of the FILEs exists. `up` has blocked both signals before
+the exec, and this program leaves them blocked.
 
 Each FILE is where one node saves the routing rules of Ingresses and Gateways, so it exists only while the
 cluster has such rules. `up` then has to download HAProxy, which serves them.

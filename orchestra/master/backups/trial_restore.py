@@ -1,7 +1,8 @@
 """Proves that a backup works: restores it as `orchestra snapshot restore` does, and starts a store on it.
 
-`worker.py` calls this for each scheduled backup, in a child process of the master, because it blocks. The
-store is Orchestra's replacement for etcd, and a `Member` is one server of its Raft cluster.
+`worker.py` calls this for each scheduled backup. It runs in a child process of the master, because the
+restore blocks the event loop. The store is Orchestra's own implementation of etcd's data model, and a
+`Member` is one server of its Raft cluster.
 """
 
 from pathlib import Path
@@ -36,8 +37,8 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     master_keys = restored_keys(store_in_backup(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
-        # Count at the backup's revision, because entries with a TTL (an etcd lease) begin to expire once the
-        # store runs. The range from "\0" to "\0" means all entries, as in etcd.
+        # Count at the backup's revision, because entries with a TTL begin to expire once the store runs. The
+        # range from "\0" to "\0" means all entries, as in etcd.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
         # `trust` has the cluster's security settings, including which resources besides Secrets are encrypted
         # at rest. `prefixes` returns the store key prefixes of Secrets and of those resources.

@@ -1,8 +1,8 @@
 """Checks the health of the masters in the Raft group, for `orchestra member list` and for Events.
 
-Each master (control plane server) is one member of the group, and the Raft leader runs the checks. A member
-that does not respond to Raft ("silent") is probed with Hello, the RPC that asks a master for its identity, to
-find out why.
+Each master (control plane server) is one member of the group, and the Raft leader runs the checks. A follower
+is "active" if it has recently responded to the leader and its disk accepts writes. Otherwise it is "silent",
+and the leader calls Hello, the RPC that asks a master for its identity and its state, to find out why.
 """
 
 import asyncio
@@ -16,8 +16,8 @@ from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MemberInfo
 from orchestra.store.replication.network.hello import AskHello
 
-CHECK_SECONDS: Final = 2.0
-HELLO_SECONDS: Final = 1.0
+CHECK_INTERVAL_SECONDS: Final = 2.0
+HELLO_TIMEOUT_SECONDS: Final = 1.0
 # An Event is recorded only after this many consecutive checks with the same result. So a master that restarts
 # quickly causes no Event.
 CHECKS_BEFORE_EVENT: Final = 2
@@ -47,8 +47,7 @@ class MemberHealth:
         silent, or "lagging": it responds, but has a slow disk or is far behind the leader's log.
         """
         own = self._member.disk_condition()
-        # The ids of the leader and of each follower that has responded recently and can write to its disk.
-        # It is empty if this member does not lead.
+        # `active_member_ids` returns the ids of the leader and its active followers, or None on a follower.
         active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.
         silent = {id_: condition for id_, condition in self._diagnoses.items() if id_ not in active}
@@ -60,7 +59,7 @@ class MemberHealth:
             while True:
                 await self._check()
                 self._record(recorder)
-                await asyncio.sleep(CHECK_SECONDS)
+                await asyncio.sleep(CHECK_INTERVAL_SECONDS)
         finally:
             self._diagnoses = {}
             self._checks = {}
@@ -68,7 +67,6 @@ class MemberHealth:
 
     async def _check(self) -> None:
         member = self._member
-        # It is None if this member does not lead.
         active = member.active_member_ids()
         # `started` is false for a member that has been added to the group but has never run.
         silent = [
@@ -85,7 +83,7 @@ class MemberHealth:
             info.peer_addresses,
             cluster=self._member.cluster_id,
             member=info.id,
-            timeout_seconds=HELLO_SECONDS,
+            timeout_seconds=HELLO_TIMEOUT_SECONDS,
         )
         conditions = {
             address: diagnose_silent_member(info.id, address, answer) for address, answer in answers.items()

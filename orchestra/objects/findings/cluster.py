@@ -4,8 +4,8 @@ Each check yields `Finding` objects: a fault, its remedy, and whether the fault 
 keeps the cluster from working. The diagnostic command `orchestra doctor` calls the checks with data that it
 has already fetched. A master (a control plane server) also calls `node_findings`, for the web dashboard.
 
-Unlike a kubelet, Orchestra's node agent sends probe packets to other nodes. If they are lost, it reports that
-in its Node's condition PodNetwork, with the name of a `PathFaultType` as the reason. `path_findings` and
+Unlike a kubelet, Orchestra's node agent sends probe packets to other nodes. If these get no reply, it reports
+that in its Node's condition PodNetwork, with the name of a `PathFaultType` as the reason. `path_findings` and
 `send_only_nodes` evaluate those reports.
 """
 
@@ -56,7 +56,8 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         yield Finding("the cluster has no node, so no pod runs", remedy, is_fatal=True)
     ready = list(filter(_is_ready, nodes))
     not_ready = [node.metadata.name for node in nodes if not _is_ready(node)]
-    # Nodes that can send but not receive: a ready node gets their probes, but they do not get its probes.
+    # Nodes that can send but not receive: a ready node reports that it gets their probes, but that its own
+    # probes to them get no reply.
     send_only = [name for name in send_only_nodes(ready) if name in not_ready]
     if send_only:
         problem = f"{_nodes_are(send_only)} not ready: packets have come from there, but none arrives there"

@@ -39,7 +39,7 @@ def describe_object(out: Description, obj: ApiObject) -> None:
     # Required fields that are unset are left out, instead of being shown with their zero values.
     body = to_json(obj, fill_required=False)
     metadata = {key: value for key, value in body.pop("metadata", {}).items() if key not in _OMITTED_METADATA}
-    # `type_meta` returns None if the message's type is not a kind.
+    # `type_meta` returns None for a message type that has no apiVersion and kind.
     api_version_and_kind = type_meta(type(obj)) or ()
     for name, value in zip(("API Version", "Kind"), api_version_and_kind, strict=False):
         out.field(name, value)

@@ -37,7 +37,7 @@ def normalized(value: Any) -> Any:
 
 
 def hashable_key(value: Any) -> Any:
-    """Returns a hashable key that two values share exactly if they are equal as JSON."""
+    """Returns a hashable key that two normalized values share exactly if they are equal as JSON."""
     kind = type(value)
     # The tuple keeps the key of `true` distinct from that of the string "true".
     return (_dumps(value),) if kind is dict or kind is list or kind is bool else value

@@ -6,7 +6,7 @@
     memory                 a Store without Raft or disk, for tests
     etcd/                  a Store on an external etcd cluster
     etcd_access            the TLS and login settings for that etcd cluster
-    election               the protocol for electing the master that runs the controllers
+    election               the interface for electing the master that runs the controllers
 
 Keys and values are plain bytes here.
 """

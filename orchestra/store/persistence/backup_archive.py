@@ -25,6 +25,7 @@ from orchestra.store.persistence.errors import AnnexDamaged, StorageError
 from orchestra.store.persistence.snapshots import disk_failure
 
 CHUNK_BYTES: Final = 1 << 20
+# The archive's comment: the format version (1), the offset at which the snapshot ends, and the CRC-32.
 _COMMENT: Final = b"orchestra annex 1 after byte %020d, list %08x"
 _COMMENT_PATTERN: Final = re.compile(rb"orchestra annex 1 after byte (\d{20}), list [0-9a-f]{8}")
 # An item's `problem` is truncated to this length when it is written as the item's comment.
@@ -40,7 +41,7 @@ class AnnexItem(NamedTuple):
     problem: str = ""
 
 
-def store_bytes(disk: Disk, path: Path) -> int | None:
+def snapshot_length(disk: Disk, path: Path) -> int | None:
     """Returns the length of the store's snapshot in a backup, or None if the backup has no annex."""
     comment_length = len(_COMMENT % (0, 0))
     match = _COMMENT_PATTERN.fullmatch(disk.read(path, max(0, disk.size(path) - comment_length)))
@@ -55,9 +56,9 @@ def _comment(archive: zipfile.ZipFile) -> bytes:
 
 
 class AnnexWriter:
-    """Appends an annex to a backup, which is durable after `close`. Without items, the file is not changed.
+    """Appends an annex to a backup file. If no item is written, the file is not changed.
 
-    Its methods raise DiskFull and DiskFailed.
+    The annex is durable only after `close`. The methods raise DiskFull and DiskFailed.
     """
 
     def __init__(self, path: Path) -> None:
@@ -122,7 +123,7 @@ class Annex:
         self._path = path
         self._archive: zipfile.ZipFile | None = None
         with self._translate_errors("its list of images and volumes"):
-            if store_bytes(disk, path) is not None:
+            if snapshot_length(disk, path) is not None:
                 self._archive = zipfile.ZipFile(path)
                 if self._archive.comment != _comment(self._archive):
                     self.close()
@@ -162,6 +163,7 @@ class Annex:
             yield
         except OSError as error:
             raise StorageError(f"{self._path}: {what} cannot be read ({error.strerror or error})") from error
-        # ZipFile reports damaged flags and methods as RuntimeError, and damaged names as ValueError.
+        # ZipFile raises RuntimeError for an entry's damaged flags or compression method, and ValueError for a
+        # damaged name.
         except (zipfile.BadZipFile, EOFError, RuntimeError, ValueError, zlib.error) as error:
             raise AnnexDamaged(f"{self._path}: {what} is damaged: use another backup") from error

@@ -32,7 +32,7 @@ class MemberSettings:
     heartbeat_ticks: int = 2
     # How long a request waits for a leader and a majority before it fails.
     propose_timeout_ms: int = 5000
-    # A request that the leader has not answered after this time is sent again.
+    # A member sends a request, such as a proposal, to the leader again if it gets no answer within this time.
     resend_ms: int = 500
     # The pause between two attempts to write to a full disk.
     retry_full_ms: int = 250
@@ -40,7 +40,8 @@ class MemberSettings:
     # is slightly behind can catch up without a snapshot.
     snapshot_catch_up_entries: int = 5000
     snapshot_catch_up_bytes: int = 4 * 1024 * 1024
-    # While a follower still needs older entries, they stay in memory too, up to this total size.
+    # While a follower still lacks older entries, they stay in memory too, up to this total size. For a
+    # healthy follower the limit can grow to the size of a snapshot.
     snapshot_catch_up_bytes_max: int = 32 * 1024 * 1024
     # Limits the size of the entries in one append message from the leader.
     append_bytes_max: int = 512 * 1024

@@ -205,7 +205,9 @@ class World:
     async def stay_quiet(self, seconds: float) -> None:
         """Waits, and checks that nothing is written but the expiry of Events."""
         # The last event of a fault says that a master is healthy again.
-        await self.sleep(health.CHECKS_BEFORE_EVENT * health.CHECK_SECONDS + health.HELLO_SECONDS)
+        await self.sleep(
+            health.CHECKS_BEFORE_EVENT * health.CHECK_INTERVAL_SECONDS + health.HELLO_TIMEOUT_SECONDS
+        )
         revision = self.record.newest_revision
         before = list(self.trace.lines)[-1:]
         await self.sleep(seconds)

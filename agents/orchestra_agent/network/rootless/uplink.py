@@ -4,10 +4,10 @@ That pod network is in its own network namespace. slirp4netns reads its packets 
 them through ordinary sockets of the user. `namespace_holder.py` calls `start`, and repeats the call whenever
 slirp4netns dies.
 
-A Service may have an endpoint on the machine's loopback, such as a local API server. To reach it, the
-namespace's own `lo` device is left down. Packets to 127.x.y.z then follow the default route to slirp4netns,
-which delivers them to the machine's loopback. The node's nftables rules keep pods from connecting to such
-addresses other than through a Service.
+A Service may have an endpoint on the machine's loopback, such as a local API server. To reach it, the agent
+never brings up the namespace's own `lo` device. Packets to 127.x.y.z thus follow the default route to
+slirp4netns, which delivers them to the machine's loopback. The node's nftables rules keep pods from
+connecting to such addresses other than through a Service.
 
 With `with_tunnel`, other machines reach the pods through the VXLAN tunnel that connects the nodes.
 slirp4netns then forwards the tunnel's UDP port into the namespace.
@@ -43,8 +43,8 @@ ADDRESS = _SUBNET[100]
 _MTU = 65520
 _MTU_WITH_TUNNEL = 1500
 _START_TIMEOUT_SECONDS: Final = 30.0
-# slirp4netns relays a packet for its router's address to the machine's 127.0.0.1. These rules drop the pods'
-# packets to the whole subnet, so that pods cannot reach the machine's loopback in that way.
+# slirp4netns also relays packets for _ROUTER to the machine's 127.0.0.1. That would let pods reach the
+# machine's loopback without a Service, so these rules drop the pods' packets to the whole subnet.
 _BLOCK_SUBNET_RULES: Final = f"""table ip orchestra-uplink {{
     chain forwarded {{ type filter hook forward priority 0; ip daddr {_SUBNET} drop; }}
 }}"""

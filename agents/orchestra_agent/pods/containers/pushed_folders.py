@@ -1,4 +1,4 @@
-"""Adapts the container of a pushed folder to the node that it runs on.
+"""Adapts a container whose image is a "pushed folder" to the node that it runs on.
 
 A pushed folder is an image that `orchestra push` has built without a base image. It contains only /app, and
 the container takes all other files, such as Python, from the node. `runner.py` calls `adapt_to_node` for each
@@ -114,7 +114,7 @@ def _path_in_copy(path: str, app_copy: str) -> str:
 def _rewrite_paths(text: str, app_copy: str, replacement: str) -> str:
     """Replaces /app by `replacement` in the paths that a text contains.
 
-    A path that does not exist in the copy stays unchanged, because it may be part of a URL.
+    A match that names no file or directory in the copy stays unchanged, because it may be the path of a URL.
     """
     if text.startswith(f"{_APP}/") and os.path.lexists(_path_in_copy(text, app_copy)):
         return replacement + text.removeprefix(_APP)

@@ -91,9 +91,9 @@ class HandlerRunner:
                 check = self._probe_grpc(handler.grpc, timeout_s)
                 address, _ = self.address_of(host="", handler_port=intstr.of(handler.grpc.port))
                 if netns.pod_network.is_internal_address(address):
-                    # This is a pod's address, and the node agent runs without root, so it keeps the pod
-                    # network in a separate network namespace. gRPC opens its own sockets, so run the whole
-                    # check in that namespace, in a thread with its own event loop.
+                    # The node agent runs without root, and this address can be reached only from the separate
+                    # network namespace in which it keeps the pod network. gRPC opens its own sockets, so run
+                    # the whole check in that namespace, in a thread with its own event loop.
                     run_in_namespace = netns.in_pod_network(asyncio.run)
                     return await asyncio.to_thread(run_in_namespace, check)
                 return await check
@@ -163,6 +163,7 @@ class HandlerRunner:
         return ProbeOutcome(False, f"HTTP probe failed with statuscode: {code}")
 
     async def _probe_grpc(self, action: core.GRPCAction, timeout_s: float) -> ProbeOutcome:
+        # The function `host_port` formats an address as HOST:PORT.
         address = host_port(*self.address_of(host="", handler_port=intstr.of(action.port)))
         # The messages are encoded by hand. 0x0a is the protobuf tag of HealthCheckRequest.service, and 0x08
         # is that of HealthCheckResponse.status, where 1 means SERVING.

@@ -1,10 +1,10 @@
 """Sends agents the NodeResources update, and records the free disk space that they report.
 
 An agent is the daemon on each node, like the kubelet. NodeResources has two parts. The first is the node's
-extended resources: the agent rejects pods that request more of them. The second is a list of folders.
-Orchestra's built-in provisioner creates each volume as a directory on a node, below a folder that the
-StorageClass can name in a parameter. The agent measures the file systems of these folders, and of its *data
-directory*, where it keeps its own files. The scheduler reads the results from the `CapacityTracker`.
+extended resources: the agent rejects pods that request more than the node has. The second is a list of
+folders. Orchestra's built-in provisioner creates each volume as a directory on a node, below a folder that
+the StorageClass can name in a parameter. The agent measures the file systems of these folders, and of its
+*data directory*, where it keeps its own files. The scheduler reads the results from the `CapacityTracker`.
 
 A *feed* is a class that keeps agents up to date on one subject. `hub.AgentHub`, which serves the connections
 of all agents, owns this one. A *session* is the gRPC stream of one agent, which begins with a `Register`
@@ -25,7 +25,7 @@ from orchestra.pb import core, storage
 from orchestra.store.informer import Informers, latest
 from orchestra.store.storage_capacity import CapacityTracker
 
-# The key of the update in an agent's outbox. A newer update replaces a queued one that has the same key.
+# Identifies NodeResources in an agent's outbox, so that a newer update replaces one that is still queued.
 _KEY: Final = "node-resources"
 
 

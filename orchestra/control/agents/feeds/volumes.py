@@ -61,6 +61,7 @@ class VolumeFeed:
             return set()
         if isinstance(obj, storage.PersistentVolumeClaim):
             return {pod.spec.nodeName for pod in self._caches.pods_using(claim_key(obj))}
+        # `reservation_key` returns the key of the claim that the volume's spec.claimRef names.
         key_in_claim_ref = reservation_key(obj)
         pods = self._caches.pods_using(key_in_claim_ref)
         return {pod.spec.nodeName for pod in pods}.union(holders(obj))

@@ -35,16 +35,16 @@ class MasterReachability:
     def __init__(self, sessions: SessionTable, rng: random.Random) -> None:
         self._sessions = sessions
         self._rng = rng
-        self._trying = asyncio.Lock()
+        self._try_masters_lock = asyncio.Lock()
 
     async def try_masters(self) -> None:
         """Asks a random sample of nodes to connect to every master, and waits until they have reported.
 
         A call that overlaps with an earlier call asks no nodes itself, and only waits for the earlier one.
         """
-        is_already_running = self._trying.locked()
-        async with self._trying:
-            # A session is `synced` once its agent has processed the initial state, such as the node's pods.
+        is_already_running = self._try_masters_lock.locked()
+        async with self._try_masters_lock:
+            # A session is `synced` once its agent has processed the objects that it is sent on connecting.
             # `masters` has the masters' addresses as they were last sent to the agent.
             candidates = [
                 session for session in self._sessions if session.synced and len(session.masters) > 1
@@ -65,7 +65,10 @@ class MasterReachability:
                         await answer.wait()
 
     def detours(self) -> Iterator[api.Detour]:
-        """Yields a `Detour`, a report for users, for each node that has failed to reach a master."""
+        """Yields a `Detour` for each node that has failed to reach a master.
+
+        It tells users the addresses that the node has not reached, and which master relays its session.
+        """
         for session in self._sessions:
             if session.heartbeat is not None and session.heartbeat.unreached_masters:
                 reported = session.heartbeat.unreached_masters

@@ -44,7 +44,7 @@ def events_for_change(
     """
     events: list[tuple[EventType, str, str]] = []
     secret = f'the Secret "{after.secret}"'
-    # `summarize` joins the first few items with semicolons, and counts the rest.
+    # `summarize` joins the first few items with semicolons, and counts the rest. Hosts get commas instead.
     hosts = summarize(after.hosts).replace(";", ",")
     issuer = "the cluster's authority" if after.issuer == CLUSTER else urlsplit(after.issuer).netloc
     is_new = before is None or (
@@ -110,8 +110,9 @@ class CertificateStatusReconciler:
         if requester is None:
             return DONE
         metadata = requester.obj.metadata
-        # An object requests certificates with the annotation `orchestra.dev/certificate`. `desired.secrets`
-        # has the requested hosts by Secret name. `desired.problems` has a message for each invalid request.
+        # `desired` has the certificates that the object requests with the annotation
+        # `orchestra.dev/certificate`: the hosts by Secret name in `secrets`, and a message for each invalid
+        # request in `problems`.
         desired = requester.desired
         before = {
             each.secret: each

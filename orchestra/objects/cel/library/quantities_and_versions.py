@@ -37,12 +37,13 @@ class QuantityValue(Opaque):
     type_name = QUANTITY.name
     # The exact amount, in billionths.
     nanos: int
-    # Whether the place value of its last digit is an integer, which Kubernetes' `isInteger()` requires.
-    # `1.5k` qualifies, but `1.0` and `1000m` do not. A binary suffix after a fraction (`1.5Gi`) never does.
+    # Whether it is written in steps of an integer, which Kubernetes' `isInteger()` requires. The last digit
+    # of `1.5k` counts hundreds, so it qualifies. That of `1.0` counts tenths and that of `1000m` thousandths,
+    # so they do not. A fraction with a binary suffix (`1.5Gi`) never qualifies.
     is_whole: bool = field(compare=False)
 
     def is_integer(self) -> bool:
-        """Whether it converts to an int."""
+        """Implements `isInteger()`: whether the quantity is whole and fits an int64."""
         return self.is_whole and -(2**63) <= self.nanos // NANO < 2**63
 
     def plus(self, other: "QuantityValue | int", sign: int) -> "QuantityValue":
@@ -67,8 +68,8 @@ class Semver(Opaque):
 
 
 def _parse_quantity(text: str) -> QuantityValue:
-    # `parse_quantity` has an LRU cache, which must not keep huge strings in memory. A truncated string is
-    # still one character too long, and is refused.
+    # `parse_quantity` has an LRU cache, which must not keep huge strings in memory. So a longer text is cut
+    # to one character above the limit, where `parse_quantity` still refuses it.
     nanos = quantity.parse_quantity(text[: quantity.LENGTH_MAX + 1]).nanos
     number = text[: len(text) - len(text.lstrip("+-.0123456789"))]
     # `step` is the same text with its last digit set to 1 and all others to 0: `0.01k` for `1.25k`, and `0.1`

@@ -4,9 +4,9 @@
 name. The field name "" describes the message itself. "The agent" is the node agent, Orchestra's kubelet.
 
 Unlike in Kubernetes, a container may have no image, and a node may have no pod network. All pods of such a
-node use the node's IP address, even without hostNetwork. To avoid collisions, the agent assigns a free port
-to each containerPort, and tells the program to listen there through the environment variable PORT or
-PORT_<NAME>.
+node "share the node's network": they use its IP address, even without hostNetwork. To avoid collisions, the
+agent assigns a free port to each containerPort, and tells the program to listen there through the environment
+variable PORT or PORT_<NAME>. ContainerStatus.ports, which Kubernetes lacks, shows the assigned ports.
 """
 
 from collections.abc import Mapping
@@ -134,6 +134,7 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "resourceFieldRef": "A limit or request of a container.",
         "secretKeyRef": "A key of a secret.",
     },
+    # Two messages have this name: an entry of `resources.claims`, and the kind, which "" describes.
     "ResourceClaim": {
         "name": "The name of an entry of the pod's resourceClaims.",
         "request": "One request of the claim. Default: all.",

@@ -31,7 +31,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from orchestra.store.mvcc.snapshot import snapshot
-from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, store_bytes
+from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, snapshot_length
 from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
 from orchestra.store.persistence.errors import DiskFailed, StorageError, WrongIdentity
 from orchestra.store.persistence.identity import MemberIdentity, check_format, save_identity
@@ -278,8 +278,8 @@ def _store_end(disk: Disk, path: Path) -> int | None:
 
     The annex may follow the store, or the SHA-256 that etcdctl appends.
     """
-    # `store_bytes` returns the store's length only if the backup has an annex.
-    if (length := store_bytes(disk, path)) is not None:
+    # `snapshot_length` returns the store's length only if the backup has an annex.
+    if (length := snapshot_length(disk, path)) is not None:
         return length
     size = disk.size(path)
     if size % _PAGE_BYTES != _SHA256_BYTES:

@@ -2,7 +2,8 @@
 
 The ingress proxy is the pod that serves Ingresses and Gateways on a node. Its HAProxy runs in master-worker
 mode, and "master" here always means HAProxy's master process. Each reload starts a new worker, while old
-workers finish their requests. The admin socket reaches the newest worker.
+workers finish their requests. The admin socket reaches the newest worker. On the master's socket, the prefix
+`@!PID` passes a command to the worker with that pid.
 
 HAProxy routes requests by look-ups in the map routes.map. We also store the id of a worker's configuration,
 its "stamp", in that map under STAMP_KEY, so that we can ask the worker which configuration it runs. An
@@ -32,7 +33,7 @@ from orchestra_agent.network.ingress.haproxy.state import RuntimeChange, Runtime
 _REPLY_SECONDS: Final = 10
 # A reload with thousands of TLS certificates can take this long on a slow machine.
 _RELOAD_SECONDS: Final = 120
-_PAUSE_SECONDS: Final = 0.01
+_POLL_SECONDS: Final = 0.01
 _REPLY_BYTES_MAX: Final = 64 << 20
 _COMMANDS_AT_ONCE: Final = 50
 _PROMPT: Final = b"\n> "
@@ -131,7 +132,7 @@ class RuntimeApiClient:
             await _run(streams, [RuntimeCommand(f"set map routes.map {STAMP_KEY} {stamp}")])
 
     async def reload(self) -> None:
-        """Starts a new worker, and returns once no older worker routes requests. Raises: ProxyError."""
+        """Starts a new worker, and waits until the previous one is told to stop. Raises: ProxyError."""
         try:
             async with asyncio.timeout(_RELOAD_SECONDS):
                 before = await self._processes()
@@ -139,14 +140,14 @@ class RuntimeApiClient:
                     await self._ask(MASTER_SOCKET, "reload")
                 after = await self._processes()
                 while after.reloads == before.reloads:
-                    await asyncio.sleep(_PAUSE_SECONDS)
+                    await asyncio.sleep(_POLL_SECONDS)
                     after = await self._processes()
                 if after.newest in ([], before.newest):
                     raise ProxyError("HAProxy has not taken the new configuration: its log says why")
                 # The previous worker reports "Stopping: 0" until it has been told to stop.
                 for pid in before.newest:
                     while "Stopping: 0" in await self._ask_master(f"@!{pid} show info"):  # noqa: ASYNC110
-                        await asyncio.sleep(_PAUSE_SECONDS)
+                        await asyncio.sleep(_POLL_SECONDS)
                 if len(after.old) > OLD_WORKERS_MAX and self._version >= (2, 6):
                     await self._stop_surplus_workers((await self._processes()).old)
         except TimeoutError:
@@ -156,7 +157,8 @@ class RuntimeApiClient:
         """Stops the old workers with the fewest requests and WebSockets, until OLD_WORKERS_MAX are left."""
         session_counts = {pid: (await self._ask_master(f"@!{pid} show sess")).count("\n") for pid in old}
         for pid in sorted(old, key=session_counts.__getitem__)[:-OLD_WORKERS_MAX]:
-            # We cannot send a signal: HAProxy reports the pids of its own PID namespace, which is not ours.
+            # A debug command makes the worker exit. We cannot send it a signal: HAProxy reports the pids of
+            # its own PID namespace, which is not ours.
             await self._ask(MASTER_SOCKET, f"expert-mode on; @!{pid} debug dev exit 0")
 
     async def _processes(self) -> _Processes:
@@ -175,7 +177,7 @@ class RuntimeApiClient:
                     return reply
             if await self.stamp() is None:
                 raise ProxyError("HAProxy has ended during a reload: its log says why")
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def _ask(self, socket: str, command: str, seconds: float | None = None) -> str:
         async with self._connected(socket) as (reader, writer), _answered_within(seconds):

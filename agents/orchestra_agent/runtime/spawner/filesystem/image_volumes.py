@@ -27,7 +27,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig
 
-# The value of MountSpec.kind for these volumes.
+# The value of MountSpec.kind by which `volume_mounts.py` tells these volumes from the pod's own.
 KIND = "of image"
 # A copy delays the start, so a VOLUME with more than this stays in the container's writable layer.
 _BYTES_MAX = 64 << 20
@@ -38,7 +38,7 @@ _KERNEL_DIRECTORIES = ("/proc/", "/sys/", "/dev/")
 def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list[MountSpec]:
     """Creates an empty directory for each VOLUME where the pod mounts nothing. Raises: OSError.
 
-    `upper` is the directory that contains overlayfs's upperdir and workdir for the container. The new
+    Despite its name, `upper` is the parent of the container's overlayfs upperdir and workdir. The new
     directories are created beside those two. `others` are the pod's own mounts.
     """
     taken = {mount.target for mount in others}
@@ -46,7 +46,7 @@ def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list
     for number, path in enumerate(config["image_volumes"]):
         folder = f"{upper}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
-        # Orchestra can also run containers without an image. `in_image` says that this one has an image.
+        # The container's root is an image. In a container without one, mount points are created differently.
         mount.in_image = True
         # This setting asks for nodev, so that the container cannot open device files that lie in the volume.
         mount.flags = syscalls.MS_NODEV if config["no_devices_in_volumes"] else 0

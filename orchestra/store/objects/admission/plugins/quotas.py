@@ -44,7 +44,8 @@ class LimitRanger(LookupPlugin[ObjectWithSpec]):
     """Applies a LimitRange's defaults to new pods, and enforces its limits on pods and volume claims.
 
     The base class provides `_lookups`, a cache through which a plugin reads other objects.
-    `run_pure_for_kind` calls a function, in a thread if its second argument is true.
+    `run_pure_for_kind` calls a pure function, in a thread if its second argument is true. The kind only
+    selects the queue in which the call waits for a thread.
     """
 
     kinds = limit_ranges.LIMITED_KINDS
@@ -107,7 +108,7 @@ class Quotas:
             return kind.namespaced and kind is not EVENT
         # USAGE_FUNCTIONS has the kinds whose usage depends on their spec; other objects are only counted.
         # `removes` means that the update deletes a terminating object, by dropping its last finalizer.
-        # `existing` is the object before the update.
+        # `existing` is `request.old`, the object before the update, with a type that excludes None.
         return (
             request.subresource in _USAGE_SUBRESOURCES
             and kind in quotas.USAGE_FUNCTIONS
@@ -138,8 +139,8 @@ class Quotas:
         # A dry run has no transaction that would check the assumption that there is no quota.
         if namespace not in self._locks and not request.dry_run:
             return _no_quota_precondition(namespace)
-        # `no_new_quotas` is a precondition for the transaction. It fails if a quota of the namespace is
-        # created or changed after this read.
+        # `current` lists the quotas. It also returns a precondition for the transaction, which fails if a
+        # quota of the namespace is created or changed after this read.
         found, no_new_quotas = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
         if not found:
             self._locks.pop(namespace, None)
