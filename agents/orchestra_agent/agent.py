@@ -78,8 +78,8 @@ class Agent:
         parts = self.parts
         settings = parts.settings
         settings.data_dir.mkdir(parents=True, exist_ok=True)
-        # Containers are frozen briefly while their volume is copied. Thaw those that a killed process has
-        # left frozen, which the lock file lists.
+        # Containers are frozen briefly while their volume is copied, and the lock file lists them meanwhile.
+        # Thaw them if the copying process was killed.
         thaw_abandoned(settings.data_dir / LOCK_FILE)
         # This renames the agent's files that have the wrong type or owner, and returns warnings about them.
         damage_messages = await asyncio.to_thread(move_damaged_files, settings.data_dir)
@@ -105,7 +105,7 @@ class Agent:
             # that while containers may still use the images.
             id_maps = user_ids.agent_namespace.maps if none_running and user_ids.host_uid() != 0 else None
             await parts.images.open(id_maps)
-            # With `idle`, a node that finds no address of its own may fall back to 127.0.0.1.
+            # If no container is running (`idle`), a node that finds no address may fall back to 127.0.0.1.
             address = NodeAddress(
                 configured=settings.address,
                 masters=settings.masters,
@@ -125,14 +125,14 @@ class Agent:
             parts.assemble(runtime, address, recovered.lease_ns)
             await asyncio.to_thread(parts.known_volumes.load)
             # If cluster IPs do not work on the host network, `fallback` gives each Service a loopback address
-            # for the pods that use that network. This restores the addresses that the previous agent chose,
-            # and unless `idle`, also the ports that it chose.
+            # for the pods that use that network, and a substitute port if it cannot bind the Service's own.
+            # This restores the addresses, and also the substitute ports if containers may still use them.
             parts.fallback.restore(stored.loopback, idle=none_running)
             network = parts.network
             # The stored state is the cluster's address ranges, and the NetworkPolicies.
             await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
-            # Without the stored Services, a sync would close the node ports that the previous agent left
-            # open.
+            # `sync` makes the proxy listen on the node ports of the Services in its catalog. With an empty
+            # catalog, it would close the ports that the previous agent left open.
             if stored.services:
                 await parts.node_port_proxy.sync()
             # Limit all pods together to the node's allocatable memory.
@@ -181,7 +181,7 @@ class Agent:
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
                 # After the cluster is restored from a backup, the master's objects are out of date. So for a
-                # grace period the node keeps its pods and endpoints as they are. `updates.run` ends it.
+                # grace period the node keeps its pods and endpoints. This task runs that period's timers.
                 parts.supervisor.start("restore-grace", parts.updates.run)
                 parts.supervisor.start("scale-to-zero", parts.scale_to_zero.run)
                 parts.supervisor.start("pressure", parts.evictions.run)
@@ -198,8 +198,8 @@ class Agent:
                     with (live or LiveSettings(settings)).subscribe(self._reconfigure):
                         await self._wait_for_stop(stop, has_pods=bool(stored.pods))
                 except RuntimeLost:
-                    # The next agent restarts the pods on this node, so the master is asked to wait for
-                    # RESTART_SECONDS before it replaces them.
+                    # The pods died with the spawner, but the next agent will restart them. So the master is
+                    # asked to wait for RESTART_SECONDS before it replaces them.
                     await parts.session.say_goodbye(restarting_s=RESTART_SECONDS)
                     raise
                 parts.store.save_services(parts.node_port_proxy.catalog.dump)
@@ -233,6 +233,7 @@ class Agent:
             parts.session.replace_stream()
         parts.settings = parts.context.settings = parts.status.settings = settings
         parts.images.registries = settings.registries
+        # The eviction thresholds also determine how much disk space images may use.
         parts.images.eviction = settings.eviction
 
     def _stop_pod_updates(self) -> None:

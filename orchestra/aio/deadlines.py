@@ -39,7 +39,7 @@ class SharedTimeout:
 
 
 class _Block:
-    """The context manager of one `with` block. It has expired if it is no longer in `_deadlines`."""
+    """The context manager of one `with` block. Expiring and exiting both remove it from `_deadlines`."""
 
     __slots__ = ("_deadlines", "_earlier_cancel_requests", "_task")
 

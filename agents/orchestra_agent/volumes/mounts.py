@@ -66,7 +66,7 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if source.HasField("hostPath"):
         # If the node keeps its pod logs outside /var/log, a hostPath such as /var/log/pods is replaced by the
         # real log folder, so that log shippers still work. Any other hostPath is returned unchanged.
-        # The real folder is found through `directory.logs`, which is then a symlink to this pod's logs.
+        # `directory.logs`, the path of this pod's logs, is passed to locate that folder.
         return resolve_host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         # The pod's directory has a symlink to each volume that outlives the pod.
@@ -80,7 +80,7 @@ def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirec
 
     "secrets" and "files" are volumes whose files the agent generates, such as Secrets and ConfigMaps.
     "memory" and "disk" are emptyDirs. "remote" is an NFS export or a block device that is mounted for the
-    pod, "node" is a directory of the node itself, and "" is an image volume.
+    pod. "node" is a hostPath, or a PersistentVolume that is a path on the node. "" is an image volume.
     """
     source = volume.volumeSource
     if has_generated_files(source):
@@ -134,8 +134,8 @@ def mounts_of(
                 follows_host=mount.mountPropagation == "HostToContainer",
                 kind=kind,
                 is_bidirectional=mount.mountPropagation == "Bidirectional",
-                # Whether `read_only` also applies to the mounts below the source. In a container without an
-                # image it always does.
+                # Whether `read_only` also applies to the mounts below the source. A container without an
+                # image ignores recursiveReadOnly.
                 is_recursive=not in_image or mount.recursiveReadOnly in ("Enabled", "IfPossible"),
                 options=tuple(mount.bindMountOptions),
             )
@@ -155,6 +155,7 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
     if kind == "node":
         # Fails if `root` is on a disk that is mounted for the agent, but not in the spawner's namespace.
         check_visible(root, spawner_root)
+    # Other kinds of volumes may be mounted only in the spawner's namespace.
     path_for_agent = str(root) if kind == "node" else f"{spawner_root}{root}"
     if subpath and not os.path.lexists(f"{path_for_agent}/{subpath}"):
         is_image_volume = not kind

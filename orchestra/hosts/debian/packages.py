@@ -107,9 +107,9 @@ def with_libraries(names: Sequence[str], indexes: Mapping[str, bytes]) -> list[P
 def files_of(deb: bytes, is_wanted: Callable[[str], object]) -> Iterator[tuple[str, bytes]]:
     """Yields the path and content of each file in a .deb package whose path `is_wanted` accepts.
 
-    If an accepted symbolic link points to such a file in the same folder, the file takes the link's name:
-    `libz.so.1.3` is yielded only as `libz.so.1`, the name by which programs load it. So the caller need not
-    create any links. Other links are left out.
+    If `is_wanted` accepts both a symbolic link and its target in the same folder, the file takes the link's
+    name: `libz.so.1.3` is yielded only as `libz.so.1`, the name by which programs load it. So the caller need
+    not create any links. Other links are left out.
 
     Raises: ValueError, tarfile.TarError.
     """

@@ -56,7 +56,8 @@ class PriorityLevelStrategy(Strategy[Level]):
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
             errors.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
-        # Unlike `==`, `same` treats `handSize: 0` and an absent `handSize` as equal, as Kubernetes does.
+        # The built-in level "catch-all" must keep its default spec. Unlike `==`, `same` treats a zero field
+        # and an absent one as equal, as Kubernetes does.
         if obj.metadata.name == CATCH_ALL and not same(spec, DEFAULT_PRIORITY_LEVELS[CATCH_ALL].spec):
             errors.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
         if not check_supported(errors, "spec.type", spec.type, ("Exempt", "Limited")):

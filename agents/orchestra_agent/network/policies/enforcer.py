@@ -49,9 +49,10 @@ _UNUSED_S: Final = 60.0
 # Groups are saved at most this often. They can change with every pod of the cluster, and saving each change
 # would wear out an SD card.
 _SAVE_GROUPS_S: Final = 30.0
+# How often the record of dropped packets is read from the kernel.
 _READ_DROPS_S: Final = 2.0
-# The search of the conntrack table for forbidden connections first waits this long for further changes.
-# Afterwards it pauses for ten times as long as it took, and for at least a second.
+# After the table has narrowed, the enforcer searches conntrack for forbidden connections. It waits this long
+# first, for further changes. After each search it rests for ten times the search's duration, at least 1 s.
 _SEARCH_WAIT_S = 0.2
 _SEARCH_REST_S = 1.0
 _SEARCH_REST_FACTOR = 10
@@ -133,6 +134,7 @@ class Enforcer:
             self._inherited = ()
             self._relies_on_inherited = False
             self._is_current = True
+            # The inherited tables are obsolete now.
             self._has_old_tables = True
         # Policies are saved at once. The agent also saves its pods, and after a reboot, a saved pod whose
         # policies were not saved would start unprotected.
@@ -145,8 +147,8 @@ class Enforcer:
     def set_pod(self, pod: core.Pod, number: int | None) -> None:
         """Adds or replaces a pod that has no `hostNetwork`.
 
-        `number` is None until the pod has an address. It is 0 if the pod shares the node's network namespace
-        even without `hostNetwork`, as on a node without a pod network. No policy can be enforced for it then.
+        `number` is None until the pod has an address. The special value 0 means that the pod runs in the
+        node's network namespace anyway, as on a node without a pod network. No policy can be enforced then.
         """
         had_number = self.pods.has_number(pod.metadata.uid)
         affects_table = self.pods.set_pod(pod, number)
@@ -268,6 +270,7 @@ class Enforcer:
             raise
 
     def _is_needed(self) -> bool:
+        """Whether the node has any policies, or a pod that a policy selects."""
         return bool(self._catalog) or any(self.pods.all_selected())
 
     def _refusal(self, entry: PodPolicyEntry) -> str:
@@ -384,7 +387,7 @@ class Enforcer:
                 continue
             try:
                 # The long search runs without the lock, so its results are checked again under the lock.
-                # Unlike `asyncio.to_thread`, `in_thread` waits for its thread even if it is cancelled.
+                # It only reads, so it needs no `in_thread`, which makes a cancelled task wait for the thread.
                 if suspects := await asyncio.to_thread(flows.find_forbidden, current.layout, current.model):
                     async with self._working:
                         if current is self._installer:

@@ -11,7 +11,7 @@ Its `sandbox_error` is why the sandbox cannot be created yet, or "".
 
 `Phase` is the state of one container, not the pod's phase. WAITING waits for the sandbox or for earlier
 containers, STARTING pulls the image and creates the process, BACKOFF waits for another start, and DONE is not
-restarted. A container `is_active` while it is starting, running or stopping.
+restarted. The other values do not occur here. A container `is_active` while it starts, runs or stops.
 
 A run is one start of a container. These attributes of a `ContainerState` are used here:
 - `plan` holds the settings from the container's manifest.
@@ -46,13 +46,13 @@ class StatusFacts:
 
     # The node's IP address.
     address: str
-    # The ports on which each container listens, by the container's name.
+    # By container name: each declared port, with the port on which the container really listens for it.
     ports: Mapping[str, Sequence[HostPort]]
 
 
 def phase_of(state: PodState) -> str:
     """Returns the pod's phase. Source: Kubernetes, "Pod Lifecycle", and the kubelet's getPhase."""
-    # `is_complete` means that every app container has ended permanently, or can never start.
+    # `is_complete` means that all app containers, or a failed init container, have ended permanently.
     is_over = state.stage in (Stage.CLOSING, Stage.CLOSED) or state.is_complete
     if is_over and not any(container.is_active for container in state.containers):
         succeeded = state.failure is None and all(container.succeeded for container in state.app_containers)
@@ -189,9 +189,9 @@ def _container_status(
             mount_status.readOnly = True
             mount_status.recursiveReadOnly = "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
-        # `status.ports` is Orchestra's extension of ContainerStatus. Orchestra can run pods on the node's
-        # network, and may then assign a container another port than its manifest declares. This field shows
-        # the assigned port. `port.host` is the IP address to listen on.
+        # `status.ports` is Orchestra's extension of ContainerStatus. If a pod has no IP address of its own,
+        # the agent may assign a container a free port of the node in place of the declared one. `host_port`
+        # is the port that is really used, and `host` is the IP address to listen on.
         entry = status.ports.add(
             containerPort=port.container_port,
             hostPort=port.host_port,

@@ -57,7 +57,7 @@ def write_files(root: Path, files: Mapping[str, VolumeFile], group: int = -1) ->
             _write(directory, path, file, group)
         _grant_group_access(directory, group)
     except OSError:
-        # The disk may be full.
+        # Free the space of the partly written files, since the error may be a full disk.
         remove_tree(directory)
         raise
     with contextlib.suppress(FileNotFoundError):

@@ -25,7 +25,7 @@ from orchestra.store.objects import ObjectStore
 
 _KUBELET_PORT: Final = "10250"
 # For each page, what the agent is asked for:
-# - HEALTH: nothing. An answer shows that the agent is connected.
+# - HEALTH: no data. An answer shows that the agent is connected. The page "pods" is read from the store.
 # - EXPOSITION: the agent's own metrics, as Prometheus text in the answer's field `exposition`.
 # - TOTALS: only the CPU time and memory in use.
 # - COUNTERS: all usage measurements, including disk usage, which is slow to measure.
@@ -59,7 +59,8 @@ class NodeProxy:
 
         Returns None if the response has already been streamed to the client.
         """
-        # The URL is /api/v1/nodes/{name}/proxy/{path_suffix}, and its name has the form [SCHEME:]NODE[:PORT].
+        # `call.target` is the parsed URL, /api/v1/nodes/{name}/proxy/{path_suffix}. The name has the form
+        # [SCHEME:]NODE[:PORT].
         target = parse_target(call.target.name)
         page = call.target.path_suffix.strip("/")
         node = await self._objects.get(NODE, "", target.name)

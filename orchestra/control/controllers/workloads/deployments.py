@@ -2,7 +2,7 @@
 
 Each reconcile asks `plans/deployments.py` for the next safe step and performs it. The resulting changes of
 the ReplicaSets trigger the next reconcile. The *new* ReplicaSet is the one with the Deployment's current
-template.
+template. `is_rolling` is whether a Deployment's strategy is RollingUpdate, even if no rollout is under way.
 """
 
 from collections.abc import Callable
@@ -44,11 +44,11 @@ class DeploymentReconciler:
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
-        # The API's object store.
         self._objects = context.objects
         self._recorder = context.recorder("deployment-controller")
         self._clock = context.clock
-        # Makes the writes, and remembers each under a Deployment's key until the informers' caches show it.
+        # This controller writes through `_writes`, so that a reconcile can wait until the caches show the
+        # earlier writes for its Deployment.
         # `mutate` calls a function that edits the latest version of an object, and saves if it returns True.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         # Finds, adopts and releases the Deployments' ReplicaSets.

@@ -36,8 +36,8 @@ class Lifetimes:
     async def _creation(self, namespace: str) -> _Creation | None:
         if namespace not in self._namespaces:
             creation = None
-            # Decoded objects have no create_revision, so read the entry from the etcd-like key-value store
-            # (`guarded_store`). As in etcd, `serializable` reads this server's local copy.
+            # Decoded objects have no create_revision, so read the raw entry from `guarded_store`, the
+            # underlying key-value store. As in etcd, `serializable` reads this server's local copy.
             kv = await self._objects.guarded_store.get(
                 NAMESPACE.key("", namespace).encode(), serializable=True
             )

@@ -5,7 +5,7 @@ holds the secret keys. The Trust record lists the cluster's certificate authorit
 the last one signs. An older one can be *retired*: nodes and clients then no longer trust it. The record also
 has the newest keyring, encrypted ("wrapped") for each master, and that keyring's version (`keyring_version`).
 
-The record's `stage` is the cluster's progress toward access control. An open cluster allows everything, and
+The record's `stage` is the cluster's progress toward access control. An *open* cluster needs no credentials.
 `orchestra cluster secure` takes it from OPEN through PREPARING (the masters get their keys) and MOVING
 (credentials work, but are not required yet) to SECURE.
 
@@ -52,8 +52,8 @@ class MasterKeys:
         self.path = path
         self.hosts = tuple(hosts)
         self._certificate_hosts = (CLUSTER_TLS_NAME, *hosts)
-        # If this master serves requests in several processes: a function that waits until the other processes
-        # use the given version of the Trust record.
+        # Set if this master serves requests in several processes. It waits until all of them use the given
+        # version of the Trust record, and is called before the master reports its progress in that record.
         self.wait_for_processes: Callable[[int], Awaitable[None]] | None = None
         # The address and the names of the Service `kubernetes`.
         self._service_hosts: Sequence[str] = ()
@@ -68,9 +68,9 @@ class MasterKeys:
         self._saved = stored if stored.trust.version else None
         # The value of `has_key_by_authority` (see `_set_current`) for which `server_tls` was last built.
         self._tls_built_for: dict[str, bool] | None = None
-        # Each master writes the stage that it has reached into the Trust record, and `orchestra cluster
-        # secure` waits for all of them. This master writes no stage above `stage_max`. If one of its ports
-        # cannot switch to TLS, `filters/guard.py` lowers `stage_max` to OPEN, which blocks that command.
+        # Each master reports its progress by writing its stage into the Trust record, but no stage above
+        # `stage_max`. If one of its ports cannot switch to TLS, `filters/guard.py` lowers this to OPEN.
+        # `orchestra cluster secure`, which waits for all masters, then does not proceed.
         self.stage_max = pb.SECURE
         self._set_current(stored.trust, stored.keyring)
 
@@ -86,12 +86,13 @@ class MasterKeys:
             self._tls_built_for = has_key_by_authority
             hosts = (*self._certificate_hosts, *self._service_hosts)
             self.server_tls = Tls(
-                # The CA certificates with which peers are verified. Retired ones are included, because a node
-                # that was switched off during a CA rotation must still connect with its old certificate.
+                # The CA certificates with which peers are verified. Masters still accept retired authorities,
+                # so that a node that was switched off during a CA rotation can use its old certificate.
                 b"".join(each.certificate for each in trust.authorities),
                 # This master's certificate has the common name `system:master:NAME`.
                 self._issue_chain(MASTER_PREFIX + self.name, self.public_key, hosts),
                 self._private_key,
+                # A client certificate is optional.
                 requires_client=False,
                 # The port also accepts plain text. Callers on this machine may use it. A remote caller that
                 # does is refused with an error message, which says more than a failed handshake would.
@@ -104,7 +105,7 @@ class MasterKeys:
 
         Raises: BadRequest; OrchestraError if the record and this master's keys are of different clusters.
         """
-        # A keyring of this cluster has the key of at least one authority that is not a founding one.
+        # Unless the keyring has the key of one of the record's real authorities, it is another cluster's.
         if (
             trust.keyring_version
             and self.keyring.version
@@ -259,8 +260,8 @@ class MasterKeys:
         if self.server_tls is None or trust.stage < pb.MOVING:
             return None
         if trust.awaited and not trust.authorities[0].founding and is_loopback(address):
-            # `awaited` lists the masters of a new cluster that have yet to receive the keyring. There is no
-            # founding authority either, so they have no certificate for TLS. Meanwhile, masters on the same
+            # `awaited` lists the masters of a new cluster that have yet to receive the keyring. This cluster
+            # began without a shared token, so they have no certificate yet. Meanwhile, masters on the same
             # machine use plain text, and are authenticated by their Unix user (see `authn/local_callers.py`).
             return None
         return replace(self.server_tls, check=self._check_server)

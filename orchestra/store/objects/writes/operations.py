@@ -98,9 +98,9 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        # The API resource that the request addresses, or None if that is the version which the store has.
+        # The resource that the request addresses, or None if the request uses the kind's stored version.
         resource = self.write_options.view
-        # This converts between that version and the stored one, and has the former's extra validation rules.
+        # A resource's own `view` converts its objects to and from the stored version, and validates them.
         converter = None if resource is None else resource.view
         return [] if converter is None else converter.violations(self.obj, self.old)
 
@@ -190,7 +190,7 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
 
 
 class PhaseChangeWrite(UpdateWrite[ObjectT_co]):
-    """A faster `UpdateWrite` for a reported pod status that changes the pod's phase.
+    """A faster `UpdateWrite` for an update of a pod's status that changes the pod's phase.
 
     `obj` is a copy of `old` with the new status. So it need not be compared with `old`, or copied again.
     """
@@ -222,9 +222,9 @@ class BindWrite(WriteRequest[ObjectT_co]):
 class AllocateWrite(WriteRequest[ObjectT_co]):
     """Stores a value that the control plane has allocated to an object, such as a Node's pod CIDR.
 
-    `reservations.acquired` has an entry for each allocated value. The same transaction stores these entries,
-    so that no other object can get the same value. This write skips validation, because it sets fields that
-    users may not change, and because it must also work on objects that earlier releases stored.
+    The request's `reservations.acquired` has a store entry for each allocated value. They are committed with
+    the object, so that no other object can get the same value. This write skips validation, because it sets
+    fields that users may not change, and because it must also work on objects that earlier releases stored.
     """
 
     __slots__ = ()

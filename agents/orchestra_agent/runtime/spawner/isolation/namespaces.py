@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 
-# This replaces `typing.TYPE_CHECKING`. Importing `typing`, or the two modules below, would slow down the
-# spawner's start.
+# Type checkers treat this like `typing.TYPE_CHECKING`. Importing `typing`, or the two modules below, would
+# slow down the spawner's start.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
@@ -31,12 +31,12 @@ _ALL_KINDS = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("
 def enter_own() -> None:
     """Moves the spawner into a new mount namespace, so that its mounts do not appear on the host.
 
-    Without root, that requires a new user namespace, which in turn requires a new PID namespace. The reason
-    is that the spawner enters each container's PID namespace with setns(2) to fork, and must then return to
-    its own. From inside a user namespace, the kernel does not let it return to the host's PID namespace.
+    Without root, that requires a new user namespace. Inside a user namespace, the spawner also needs its own
+    PID namespace: it enters each container's PID namespace with setns(2) to fork, and the kernel would not
+    let it return to the host's. That can also apply if it was started as root of a user namespace.
 
-    Only a child can be in the new PID namespace, so in that case this process forks and exits, and the child
-    continues as the spawner.
+    Only a child can be in a new PID namespace. So if one is needed, this process forks and exits, and the
+    child continues as the spawner.
 
     Raises: OSError.
     """

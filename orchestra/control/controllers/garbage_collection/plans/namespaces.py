@@ -93,8 +93,8 @@ def conditions(
     """Returns the conditions that show what a deleted namespace is waiting for.
 
     `remaining` maps each kind to its objects that still exist after their deletion was requested.
-    `discovery_errors` are from aggregated API servers that failed to list their kinds, and `deletion_errors`
-    from those that failed to delete their objects.
+    `discovery_errors` are the failures to list the kinds of aggregated API servers, and `deletion_errors` the
+    failures to delete the namespace's objects on such servers.
     """
     counts = sorted(
         f"{kind.plural}.{kind.group} has {len(each)} resource instances"

@@ -57,7 +57,7 @@ class RoutePlan:
 
 
 def attachment_fact(gateway: ResourceRef, listener: str) -> Fact:
-    """Returns a tuple that means "attached to this listener".
+    """Returns a hashable tuple (a `Fact`) that means "attached to this listener".
 
     A listener's `status.attachedRoutes` is the number of route plans whose `attachments` have this tuple.
     """
@@ -118,7 +118,7 @@ def _attach(
             if not listener.fronts:
                 continue
             for name in names:
-                # A name's requests go only to the listener on that port whose hostname matches it best.
+                # Of the listeners on one port, only the one that best matches a host name gets its requests.
                 if gateway.is_most_specific(listener, name):
                     hosts.update((HostKey(front, name), host_rules) for front in listener.fronts)
     # `rules.size` is the size of one copy of the rules, in their protobuf encoding.
