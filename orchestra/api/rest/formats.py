@@ -111,7 +111,7 @@ def _negotiate(accept: str, conversions: tuple[str, ...], is_custom: bool) -> Re
             if is_custom and media_type == PROTOBUF:
                 continue
             return ResponseFormat(_RESPONSE_MEDIA_TYPES[media_type], pretty=options.get("pretty") == "1")
-        # Kubernetes' Table has no protobuf form, and we send discovery documents only as JSON or YAML.
+        # The other conversions, to a Table or to aggregated discovery, are available only as JSON or YAML.
         is_encodable = media_type != PROTOBUF or kind in (PARTIAL_METADATA, PARTIAL_METADATA_LIST)
         if kind in conversions and version in _CONVERSION_VERSIONS.get(group, ()) and is_encodable:
             return ResponseFormat(_RESPONSE_MEDIA_TYPES[media_type], kind, f"{group}/{version}")
@@ -230,7 +230,7 @@ def encode_document_with_items(
             yield line_break + encode_document(response_format, [large_json.loads(item)])
         yield b"" if count else b" []\n"
     elif response_format.pretty:
-        # Here and below, [:-2] cuts off the closing brace and a line break, so that the list can follow.
+        # In both JSON branches, [:-2] cuts off the closing brace and a line break, so the list can follow.
         yield encode_document(response_format, fields)[:-2] + b',\n  "%b": [' % list_name.encode()
         for count, item in enumerate(items, 1):
             comma = b"," if count > 1 else b""

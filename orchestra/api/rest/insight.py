@@ -79,7 +79,7 @@ def add_insight(routes: Routes, insight: Insight) -> None:
         else:
             await run(write)
 
-    # `checks_rights` means that the handler does its own authorization.
+    # With `checks_rights`, every authenticated user reaches the handler. `insight` does the authorization.
     routes.add_non_resource("/insight/v1/overview", overview, checks_rights=True, is_stream=True)
     routes.add_non_resource("/insight/v1/why", why, checks_rights=True)
     routes.add_non_resource("/insight/v1/why-url", why_url, checks_rights=True)

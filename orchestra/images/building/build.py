@@ -7,10 +7,10 @@ into /app/.packages.
 
 Without a base image, a container sees the node's own file system with the image's files on top of it, so the
 image depends on the node's Python and C library. Its label orchestra.dev/base (`labels.BASE`) is then "node"
-(`labels.NODE`). A `NodeTarget` (a kind of node) is a platform, a Python version and a C library. Its `python`
+(`labels.NODE`). A "kind of node" (`NodeTarget`) is a platform, a Python version and a C library. Its `python`
 is "" if it is unknown or does not matter, and NO_PYTHON for a node without Python. One image, a "variant", is
-built for each kind. If the variants differ, they are joined in an OCI index. Each entry of the index names a
-kind of node, and a node pulls the entry that matches it.
+built for each kind. Unless one image runs on any node, the variants are joined in an OCI index. Each entry of
+the index names a kind of node, and a node pulls the entry that matches it.
 
 An `ImageTree` is a manifest with its `blobs` (the config, then the layers), or an index with its `images`.
 Its `with_target` sets the kind of node in its index entry. `settings` is the field `config` of an image's
@@ -57,6 +57,7 @@ _PACKAGES: Final = "app/.packages"
 # The platform of an image that runs anywhere. An OCI image config must name an architecture, hence "unknown".
 _ANY_PLATFORM: Final = Platform("linux", "unknown")
 # This annotation on an index records that its platforms came from the cluster's nodes, not from --platform.
+# A node that finds no entry for itself in such an index then advises the user to push again.
 _FOR_NODES: Final = {labels.BUILT_FOR: labels.NODES}
 
 
@@ -93,8 +94,8 @@ class BuildReport(NamedTuple):
     command: Sequence[str]
     # The kinds of nodes that the image was built for. Empty if it runs on any node.
     targets: Sequence[NodeTarget]
-    # After a Dockerfile build, the text that `orchestra push` prints in place of the base image's name.
-    # Otherwise "".
+    # After a Dockerfile build, a phrase such as "what its Dockerfile says", which `orchestra push` prints in
+    # place of the base image's name. Otherwise "".
     made_with: str = ""
     # The warnings about nodes that cannot run the image.
     warnings: Sequence[str] = ()
@@ -203,8 +204,8 @@ async def _build_dockerfile(file: Path, recipe: Recipe, workspace: BuildWorkspac
 
 async def _pack_source(recipe: Recipe, workspace: BuildWorkspace) -> _Contents:
     """Packs the source's files into layers, and inspects the program that the command starts."""
-    # `layer_of` caches a layer by its files' timestamps. It needs this time to tell whether a file was
-    # modified too recently for its timestamps to be reliable.
+    # `layer_of` caches a layer by its files' timestamps. It needs the time before the files were listed, to
+    # tell whether a file was modified too recently for its timestamps to be reliable.
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_list_source, recipe, workspace)
     # The paths in the image of the program, and of the script that it may run.
@@ -333,6 +334,7 @@ async def _build_variant(
         raise programs.no_command_error(recipe.source)
     layers += contents.layers
     image = image_of(_config(settings, variables, command, layers, needs), [each.blob for each in layers])
+    # For the same reason as above, the index entry names no Python version if --python has set it.
     index_target = built_for._replace(python="") if recipe.python else built_for
     return _Variant(image.with_target(index_target), effective_command, built_for, needs, binds_python)
 

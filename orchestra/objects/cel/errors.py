@@ -30,7 +30,7 @@ class CostLimitExceeded(EvalError):
 
 
 class OutOfBudget(EvalError):
-    """Several evaluations, such as those of one object's validation rules, exceed their joint cost limit."""
+    """The total cost of several evaluations, such as one object's validation rules, is over its limit."""
 
     def __init__(self) -> None:
         super().__init__(

@@ -44,8 +44,8 @@ class CustomVersion(Resource, CustomVersionForm):
     `CustomVersionForm` is the interface that server-side apply needs of it.
     """
 
-    # The CustomDefinition to which this version belongs. Once the definition is replaced or deleted, this may
-    # be a `weakref.proxy` of it, to avoid a reference cycle.
+    # The CustomDefinition to which this version belongs. It is a `weakref.proxy` in the copies of the
+    # versions that `CustomDefinition.retire` makes, which break the reference cycle.
     definition: Any
 
     def __init__(
@@ -65,7 +65,7 @@ class CustomVersion(Resource, CustomVersionForm):
         self.list_kind = names.listKind or self.list_kind
         # The deprecation warning for clients of this version, or "".
         self.warning = warning
-        # A cache key that distinguishes this version from those of earlier definitions of the same kind.
+        # A number unique to this CustomVersion. Cache keys include it, so a changed CRD gets new entries.
         self.serial = next(_serials)
         self.scalable = spec.subresources.HasField("scale")
         # This reads and writes the fields that the scale subresource exposes, such as the replicas.
@@ -129,7 +129,7 @@ class CustomVersion(Resource, CustomVersionForm):
         return obj
 
     def to_stored(self, obj: Any) -> Any:
-        """Returns the object as it is stored: with its type fields filled in, and its content unconverted."""
+        """Fills in the object's type fields (see `adopt`). It does not convert to the storage version."""
         return self.adopt(obj)
 
     def replicas(self, obj: custom.CustomObject) -> int:
@@ -154,7 +154,7 @@ class CustomVersion(Resource, CustomVersionForm):
     def check_applied(self, obj: Any, config: Mapping[str, object], subresource: str) -> None:
         """Rejects a server-side apply whose manifest, `config`, has a null that the schema forbids.
 
-        `obj` is the result of the merge. Other kinds of write are not checked: they silently drop such nulls.
+        `obj` is the result of the merge. Writes other than server-side apply silently drop such nulls.
         """
         if b"null" not in obj.content:
             return

@@ -91,8 +91,8 @@ def take_over_client_side_fields(
 ) -> tuple[dict[str, Any], Entries]:
     """Transfers the fields of a client-side apply to `owner`, and removes the annotation from `value`.
 
-    The caller does this only for the manager ORCHESTRA. `value` is the JSON of the object after the
-    server-side apply. Returns it and the new managed fields.
+    The caller does this only if the field manager is "orchestra". `value` is the JSON of the object after
+    the server-side apply. Returns it and the new managed fields.
 
     Client-side apply has left an entry with the operation Update, which owns the annotation. That entry is
     deleted, and `owner` gets those of its fields that are in the last applied manifest. Its other fields are

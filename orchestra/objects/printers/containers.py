@@ -75,8 +75,8 @@ def _describe_container(
 def _describe_ports(out: Description, spec: core.Container, status: core.ContainerStatus | None) -> None:
     container_ports = []
     host_ports = []
-    # Unlike in Kubernetes, a node without a pod network picks a host port for each container port, even one
-    # without `hostPort`. It reports those host ports in `status.ports`, a field that Orchestra has added.
+    # Unlike in Kubernetes, a pod may share the node's network without hostNetwork. The node then picks a host
+    # port for each port without `hostPort`, and reports it in `status.ports`, a field that Orchestra adds.
     assigned = {port.containerPort: port.hostPort for port in status.ports} if status is not None else {}
     for port in spec.ports:
         suffix = f"/{port.protocol or 'TCP'}" + (f" ({port.name})" if port.name else "")

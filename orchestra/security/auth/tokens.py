@@ -53,7 +53,7 @@ class JoinString(NamedTuple):
     """A parsed join string."""
 
     token: str
-    # The public key of the cluster's certificate authority.
+    # The public key of the cluster's certificate authority, as a compressed elliptic curve point (33 bytes).
     pin: bytes
     # The masters' API addresses, as HOST:PORT.
     masters: tuple[str, ...] = ()

@@ -10,7 +10,7 @@ The package is layered: each row below imports only the rows under it.
     defined_kinds.py       watches the CustomResourceDefinitions
     admission/, watches/   admission plugins, webhooks and policies; watches and the watch cache
     allocators/, lists/    cluster IPs and node ports; selectors and pagination
-    the other modules      write options, user identities, the stored encoding, and key-value store access
+    the other modules      write options, who makes a write, the stored encoding, key-value store access
 
 `ObjectStore` lists objects in an `ObjectPage`, or without decoding them in an `EncodedPage`. An `ObjectWatch`
 delivers its events in batches (`ObjectBatch`). One transaction's events are never split between two batches.

@@ -19,7 +19,7 @@ _AUTHENTICATED: Final = "system:authenticated"
 
 
 def _discard_annotation(key: str, value: str, quoted: Kind | None) -> None:
-    """Orchestra's own writes have no record in the audit log."""
+    """The default for `Author.annotate`. It does nothing, because Orchestra's own writes are not audited."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ class Author:
     # the object that `value` may quote from, such as Secret, or None. To avoid a leak, an annotation that
     # quotes an object is added only if the audit log also records the bodies of objects of that kind.
     annotate: Callable[[str, str, Kind | None], None] = _discard_annotation
-    # Returns the time until the caller's deadline, or None if the caller has no deadline.
+    # Returns the time until the caller's deadline, or None if it has none. It shortens a webhook's timeout.
     seconds_left: Callable[[], float | None] = lambda: None
     # Whether the writes bypass all webhooks and policies. docs/webhooks.md lists the exempt writes.
     is_exempt: bool = False

@@ -17,7 +17,7 @@ from orchestra_agent.network.dns import messages
 from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, MalformedMessage
 from orchestra_agent.network.dns.tcp import framed, read_framed
 
-# The size of the receive buffer. Some resolvers send larger datagrams than the query's EDNS size allows.
+# The most bytes to read of a datagram. Some resolvers send more than the size that the query's EDNS allows.
 _DATAGRAM_BYTES: Final = 4096
 # The exchange fails after this many datagrams that are not the reply to the query.
 _UNRELATED_DATAGRAMS_MAX: Final = 16
@@ -92,6 +92,7 @@ def decode_reply_to(question: DnsQuestion, query: bytes, data: bytes) -> Resolve
         return None
     header = messages.decode_header(data)
     is_response = header.qr
+    # The opcode of a standard query, and of its reply, is 0.
     if not is_response or header.opcode:
         return None
     # `header.q` is the number of questions.

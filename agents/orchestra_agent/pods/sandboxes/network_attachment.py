@@ -1,9 +1,9 @@
 """Attaches one pod to the network: with its own namespace and IP addresses, or by sharing the node's network.
 
 Each pod's worker (`pods/worker.py`) has one `NetworkAttachment`. A pod shares the node's network, and so its
-IP address, if it has hostNetwork. Unlike in Kubernetes, it also does if the node has no pod network, or if
-`choose_network` decides so. The node then picks a free port of its own for each containerPort without a
-hostPort, and the container has to listen on that port.
+IP address, if it has hostNetwork. Unlike in Kubernetes, it also does if the node runs without a pod network,
+or if `choose_network` decides so. For a pod that shares its network, the node picks a free port for each
+containerPort without a hostPort, and the container has to listen on that port.
 
 A rootless node agent, which runs as an unprivileged user, keeps its pod network in a separate network
 namespace. On such a node, a pod that shares the node's network cannot reach cluster IPs.
@@ -138,6 +138,7 @@ class NetworkAttachment:
     def has_stale_address(self) -> bool:
         """Whether the pod is running with an IP address that is no longer in the node's pod range."""
         layout = self._pod_network.layout
+        # A new pod's `ports` is empty until `reserve` has run, and then has an entry for each container.
         is_running = self.has_own_namespace and bool(self.ports) and self._state.stage is not Stage.CLOSED
         # `pod_number_of` returns 0 for an address that is not one of this node's pod addresses.
         return is_running and (layout is None or not pod_number_of(layout, self.addresses[0]))
@@ -158,7 +159,8 @@ class NetworkAttachment:
             if layout is None or not self.can_have_own_namespace:
                 self._state.addresses = ()
                 containers = (*spec.initContainers, *spec.containers)
-                # After a reboot the pod gets the ports in its status again, unless it had its own IP address.
+                # After a reboot, the pod gets the same ports of the node again, which its status lists. That
+                # does not apply if the status shows that the pod had an IP address of its own.
                 previous_status = self._pod.status if not addresses_in(self._pod.status) else None
                 # Without a pod network, node agents proxy Services at 127.x.y.z. A container cannot bind
                 # 0.0.0.0 on a port that such a proxy uses, so make the proxies close the ports that it needs.
@@ -216,8 +218,8 @@ class NetworkAttachment:
         Raises: RuntimeFailure, OSError.
         """
         await self._pod_network.connect(self._uid, self.addresses[0], self._open_namespace)
-        # A NetworkPolicy may get lost when the agent restarts. So if one selected the pod earlier and none
-        # does now, this raises OSError until the control plane has sent all NetworkPolicies again.
+        # After a restart, the agent's copy of the NetworkPolicies may be incomplete. So if one selected the
+        # pod earlier and none does now, this raises OSError until the control plane has sent them all again.
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
         if self._publish_host_ports():
             # A hostPort's nftables rule also matches 127.0.0.1. If a program on the node listens there on the

@@ -105,7 +105,7 @@ def _handler(method: Method, monitor: KeepaliveMonitor | None, keepalive: Keepal
             with watching(call):
                 return await method.handler(call if method.streams_requests else request, call)
         except Aborted:
-            # `call.abort` has ended the handler. grpc.aio has sent the status, and ignores the return value.
+            # The handler has called `call.abort`, which has sent the status. grpc.aio ignores this result.
             return None
 
     make = _MAKE_HANDLER[method.streams_requests, method.streams_responses]
@@ -147,7 +147,7 @@ class _ServedCall:
         """Returns None, because this server does not support TLS."""
 
     def origin(self) -> RequestOrigin:
-        """Returns an empty description of the call's connection, because grpcio does not expose it."""
+        """Returns a placeholder for the call's connection, because grpcio does not expose the socket."""
         return RequestOrigin()
 
     def trailing_metadata(self) -> Metadata:

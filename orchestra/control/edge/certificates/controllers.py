@@ -73,7 +73,7 @@ async def _run_controllers(edge: Edge) -> None:
     context = edge.context
     requesters = RequesterIndex(edge.table)
     async with Supervisor("certificates", rng=context.rng) as tasks:
-        # The last two arguments connect to an ACME server, and resolve a host name in DNS.
+        # `connect` starts the ACME client in a child process, and `resolve` looks up a host name in DNS.
         issuer = CertificateIssuer(edge, requesters, tasks, acme_client.connect, acme_orders.resolve)
         status = CertificateStatusReconciler(context, requesters, issuer.statuses)
         # When a request changes, the index queues its Secret in `issuer`, and its object in `status`.
@@ -86,6 +86,7 @@ async def _run_controllers(edge: Edge) -> None:
             stack.callback(issuer.queue.close)
             stack.callback(status.queue.close)
             await _RequesterWatcher(edge, requesters).follow(tasks, stack)
+            # This is the shared informer of all Secrets.
             stack.callback(edge.secrets.informer.subscribe(issuer.secret_changed))
             # A host name belongs to the first namespace that uses it, and no other namespace gets a
             # certificate for it. A use in an HTTPRoute or a GRPCRoute counts too, and `requesters` finds
@@ -94,7 +95,7 @@ async def _run_controllers(edge: Edge) -> None:
             await issuer.start()
             tasks.start("issuer", Controller("tls-certificate", issuer, _WORKERS).run)
             tasks.start("status", Controller("tls-certificate", status, _WORKERS).run)
-            # The tasks are restarted instead of failing, so this waits until it is cancelled.
+            # A task that is restarted after a crash is no failure, so this waits until it is cancelled.
             await tasks.wait_for_failure()
 
 
@@ -151,7 +152,7 @@ class _RequesterWatcher:
             ref = next(iter(self._changed))
             del self._changed[ref]
             obj = self._caches[ref.kind].get(ref.namespace, ref.name)
-            # If a host name was added to an existing object, this is recorded as the start of its use.
+            # For a host name that was added to an existing object, the index records `now` as its first use.
             now = self._context.clock.wall_ns() // NS_PER_SECOND
             self._requesters.put(
                 ref, None if obj is None else Requester(obj, self._desired_certificates(ref, obj)), now

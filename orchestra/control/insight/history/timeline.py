@@ -17,7 +17,7 @@ from orchestra.control.insight.history.series import KEPT_SECONDS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX
 
-# The capacity of each ring. A mark takes about 500 bytes.
+# The capacity of each ring: about 2,000 marks of a typical 500 bytes.
 RING_BYTES: Final = 1 << 20
 # The memory that a stored mark takes besides its encoding.
 _OVERHEAD_BYTES: Final = 300
@@ -57,7 +57,7 @@ class Timeline:
 
     def __init__(self) -> None:
         self._rings: defaultdict[tuple[int, bool], _Ring] = defaultdict(_Ring)
-        # The serial number of the newest mark. A reader passes it to `after` later, to get only newer marks.
+        # The serial number of the newest mark. Pass it to `after` later to get the marks added since.
         self.serial = 0
 
     def add(self, mark: pb.Mark) -> None:

@@ -80,7 +80,7 @@ def spread_counters(
                 cache_key_for_taints, lambda node: TaintToleration().rejection_reason(shape, node)
             )
             within &= tolerated.get(None, 0)
-        # Kubernetes counts no pod for an empty selector, and a query without scopes matches no pod.
+        # Kubernetes counts no pod for an empty selector, so use an empty query, which matches no pod.
         has_empty_selector = spread.scope.selector.everything
         query = PodQuery(scopes=() if has_empty_selector else (spread.scope,), counts_terminating=False)
         found.append((spread, within, view.topology.counter(query, spread.key, within)))
@@ -98,8 +98,8 @@ class PodTopologySpread:
             return
         for spread, eligible, counter in spread_counters(view, shape, is_required=True):
             # `domains` groups the nodes by their value for the topology key, under None if they lack that
-            # label. An exclusion `is_resolvable` if evicting pods may help. Its `rule`, `counter` and
-            # `min_count` record the constraint and the pod counts that have led to it.
+            # label. `is_resolvable` means that evicting pods may help. `rule`, `counter` and `min_count` are
+            # for preemption, and for explaining to the user why the pod is pending.
             unlabelled = view.node_index.domains(spread.key).get(None, 0)
             yield Exclusion(unlabelled, UNLABELLED, is_resolvable=False, rule=spread, counter=counter)
             has_too_few_domains = spread.min_domains > 1 and counter.domain_count < spread.min_domains
@@ -134,7 +134,8 @@ class PodTopologySpread:
             sums = add_to_values(
                 sums, [(count * weight, nodes) for count, nodes in counter.nodes_by_count.items()]
             )
-        # The lowest and the highest sum among the candidate nodes that have enough free resources.
+        # The lowest and the highest sum among the candidates that have enough free resources for the pod.
+        # Others may be among the candidates, because free resources are checked only on demand.
         low, high = candidates.value_range(sums)
         return map_values(sums, lambda total: MAX_SCORE * (high + low - total) // high if high else MAX_SCORE)
 
@@ -202,5 +203,5 @@ def spreads_by_zone(view: ClusterView, shape: PodShape) -> bool:
     prefers_nodes = (
         shape.affinity is not None and shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
     )
-    # `terms` has the pod's inter-pod affinity and anti-affinity terms. Only the latter have negative weights.
+    # `terms` has the pod's inter-pod terms, required and preferred. A negative weight marks anti-affinity.
     return not prefers_nodes and all(term.weight < 0 for term in shape.rules.terms)

@@ -122,7 +122,8 @@ OVERLOADS: Final = (
     # `kind_of` returns the name of a value's CEL type.
     function("type", (A,), CelType("type", params=(A,)), lambda _, value: TypeValue(kind_of(value))),
     function("int", (UINT,), INT, lambda _, number: checked_int(number)),
-    # A double that is out of range, or NaN, is replaced with an integer that fails the overflow check.
+    # `checked_int` and `checked_uint` raise an overflow error. To get that error for a double that is out of
+    # range or NaN, they are given an integer that is out of range.
     function(
         "int", (DOUBLE,), INT, lambda _, number: checked_int(int(number) if abs(number) < 2**63 else 2**63)
     ),

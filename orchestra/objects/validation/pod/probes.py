@@ -112,6 +112,6 @@ def _validate_http_get(errors: FieldErrors, action: core.HTTPGetAction, path: st
     for index, header in enumerate(action.httpHeaders):
         name_path = f"{path}.httpGet.httpHeaders[{index}].name"
         name_errors = errors.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
-        # A missing name is always an error, but a malformed one is only a lenient error.
+        # `header_name` rejects both an empty name and a malformed one. Only the latter error is lenient.
         collector = name_errors.lenient if header.name else name_errors
         collector.check(name_path, header.name, check=names.header_name)

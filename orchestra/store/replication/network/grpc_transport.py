@@ -92,6 +92,7 @@ class GrpcTransport:
         `hints` has the peers' addresses from --initial-cluster, by member id. They are tried last, in case
         those in the membership are out of date.
         """
+        # The random value is the incarnation.
         self._identity = LinkIdentity(cluster, member, tuple(addresses), secrets.token_hex(8))
         self._hints = hints or {}
         self._start_if_ready()
@@ -128,7 +129,7 @@ class GrpcTransport:
         leads = self._identity is not None and leader == self._identity.member
         for peer, link in self._links.items():
             should_notify = leads or peer == leader
-            # With the term 0, the thread sends nothing to this peer.
+            # Passing 0 as the term turns these notifications off for this peer.
             link.report_on_time(term if should_notify else 0)
 
     def tls_changed(self) -> None:
@@ -217,7 +218,7 @@ class GrpcTransport:
         )
 
     def _on_stream_opened(self, peer: int, addresses: Sequence[str]) -> None:
-        """Handles a new stream from a peer. Its announced `addresses` are tried if the known ones fail.
+        """Handles a new stream from a peer. If the link to it is down, its announced `addresses` are tried.
 
         It also opens a link to a caller that is not in this member's membership. The caller may have joined
         and become the leader while this member's log was behind, and this member must answer it to catch up.
