@@ -24,11 +24,11 @@ from orchestra.base.steps import Steps
 
 T = TypeVar("T")
 
-# Each budget's time in one iteration. It is this short because the three budgets add up, and because writes
-# to the cluster's database take about as much time again later, when their responses are processed.
+# Each budget's time in one iteration. It is this short because the three budgets add up, and because a step
+# that writes to the cluster's database causes about as much work again when the response arrives.
 SLICE_SECONDS: Final = 0.003
-# Each budget's steps in one iteration, until `use_timed_budgets` is called. Tests that simulate a cluster
-# never call it: they count steps and read no clock, so that they are deterministic.
+# Until `use_timed_budgets` is called, each budget allows this many steps per iteration instead. Tests that
+# simulate a cluster never call it, so that their order of execution does not depend on the clock.
 SLICE_STEPS: Final = 64
 # How many waiting tasks are woken in one iteration. A task that finds the budget spent keeps its place in
 # line.

@@ -2,8 +2,8 @@
 
 Flags take precedence over environment variables, and those over the current context in Orchestra's
 configuration file (its equivalent of a kubeconfig). Inside a pod, the last fallback is the mounted service
-account directory. Unlike in Kubernetes, it also has a file with the server's address. `pod_file` returns the
-text of a file there, or "" outside a pod. `main.py` calls `resolve_settings` for every command line.
+account directory, where Orchestra also puts a file with the server's address. `pod_file` returns the text of
+a file in that directory, or "" outside a pod. `main.py` calls `resolve_settings` for every command line.
 """
 
 import os

@@ -14,7 +14,7 @@ from orchestra.pb import meta
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_NAIVE = datetime(1970, 1, 1)
-# The start of the year 1, which is Go's zero time, and the end of the year 9999.
+# The Unix times of the start of the year 1, which is Go's zero time, and of the end of the year 9999.
 _SECONDS_MIN = -62_135_596_800
 _SECONDS_MAX = 253_402_300_799
 # `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
@@ -32,6 +32,7 @@ _UNIT_NS = {
     "m": 60 * 10**9,
     "h": 3600 * 10**9,
 }
+# A number with its unit, such as `1.5h`. The lookahead requires a digit before or after the decimal point.
 _DURATION_PART = lazy_pattern(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
 _DURATION = lazy_pattern(rf"[+-]?(?:0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
 

@@ -1,7 +1,8 @@
 """Trims large objects to the part that the controllers need, to save memory in the informers' caches.
 
 The trimmed copy is called an outline. The outline of a CustomResourceDefinition lacks its schemas, and that
-of a custom object has only the metadata, without annotations. Objects of other kinds are cached whole.
+of a custom object has only the metadata, without annotations. Both lack the managedFields. Objects of other
+kinds are cached whole.
 """
 
 from collections.abc import Callable
@@ -54,7 +55,7 @@ def _schema_remover() -> Callable[[bytes], bytes]:
         paths += [(*parents, field.name) for field in descriptor.fields if field.name != name]
         descriptor = descriptor.fields_by_name[name].message_type
         parents += (name,)
-    # The returned function takes an encoded message, and returns its bytes with only the fields in `paths`.
+    # `excerpter` builds a function that removes all fields but those in `paths` from an encoded message.
     return excerpter(message, frozenset(paths))
 
 

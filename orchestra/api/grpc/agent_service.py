@@ -114,15 +114,15 @@ class AgentsService:
         hub, self._hub = self._hub, None
         if hub is not None:
             hub.stop()
-        # Stopping the hub ends most of these calls already. The rest are ended in batches with pauses, so
-        # that their agents do not all connect to another master at once.
+        # Stopping the hub ends the sessions, which are most of these calls. The rest are ended in batches
+        # with pauses, so that their agents do not all connect to another master at once.
         call_in_batches(self._calls, end_call, LONG_PAUSE_SECONDS)
         self._watch.notify()
 
     def stop(self) -> None:
         """Like `close`, for a master that shuts down. The sessions that it relays will break, too."""
-        # This makes the relay abort its streams to the leader. If it closed them gracefully, the leader would
-        # conclude that the agents have disconnected because their nodes are down.
+        # This makes the relay abort its streams to the leader. The leader would take a graceful close to mean
+        # that the agent itself has disconnected, although only this master is going away.
         self._session_relay.is_stopping = True
         self.close()
 
@@ -184,7 +184,7 @@ class AgentsService:
 
     @with_encoded_requests
     async def PushLog(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
-        """Carries a container's log, for which a master has asked, from the agent to the waiting user."""
+        """Carries a container's log, for which the leader has asked, from the agent to the waiting user."""
         async with aclosing(self._relay_stream("PushLog", requests, context)) as inputs:
             async for message in inputs:
                 yield message
@@ -208,7 +208,7 @@ class AgentsService:
         """Records that a node's agent has died while its pods still run.
 
         The caller is the node's spawner, the process that starts containers and outlives the agent. The
-        leader then waits for the agent to restart, instead of treating the node as lost.
+        leader then waits for the agent to restart, instead of concluding that the whole node has failed.
         """
         if self._hub is None:
             return await self._forward("Vouch", request, context)

@@ -35,8 +35,9 @@ class PlannedObjects:
         self._by_name: dict[tuple[Kind, str, str], ApiObject] = {}
 
     def add(self, result: ApiObject) -> None:
-        """Remembers the result of a dry run, unless the object exists already (has a resourceVersion)."""
+        """Remembers the result of a dry run, unless the server already stores that object."""
         kind = kind_of(result)
+        # A result has a resourceVersion only if the object is stored.
         if kind in _KINDS_READ_BY_ADMISSION and not result.metadata.resourceVersion:
             # The server limits the size of planned objects, and these two fields can be long.
             trimmed = copy_of(result)

@@ -1,7 +1,7 @@
 """Implements `orchestra create poddisruptionbudget` and `create quota`, which build objects from flags.
 
-They take the same flags as kubectl's. `create.py` registers them. `ChangePrinter.create` creates the object
-in the cluster and reports that. `ChangePrinter.finish` prints the whole object if a flag like `-o yaml` asks.
+They take the same flags as kubectl's. `create.py` registers them. `ChangePrinter.create` sends the object to
+the server and prints that it was created. With a flag like `-o yaml`, `finish` prints the whole object.
 """
 
 import re

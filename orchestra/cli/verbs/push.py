@@ -60,18 +60,19 @@ async def _push(session: Session) -> int:
             image, command, targets, dockerfile_description, warnings = await build_and_check(
                 recipe, registries.workspace
             )
-            nodes = ", ".join(map(str, targets)) or "any node"
-            # Unlike with Docker, the files of an image without a base image are laid over the node's own file
-            # system. The container then uses the programs that are installed on the node, such as python3.
+            node_kinds = ", ".join(map(str, targets)) or "any node"
+            # `dockerfile_description` is "" unless the image was built from a Dockerfile. Unlike with Docker,
+            # the files of an image without a base image are laid over the node's own file system. The
+            # container then uses the programs that are installed on the node, such as python3.
             base = dockerfile_description or session.options.base or "the node's own programs"
             quoted_command = f"`{shlex.join(command)}` " if command else ""
-            print_line(f"{name} runs {quoted_command}on {nodes}, with {base}")
+            print_line(f"{name} runs {quoted_command}on {node_kinds}, with {base}")
         else:
             image = await _read_image_from_archive(registries, source, name)
             # `cluster()` lists the cluster's nodes. The warnings name those that cannot run the image.
             cluster = await registries.cluster()
             warnings = await warnings_of(image, cluster.nodes)
-        # `send` pushes the image, and returns a phrase that states how much data was sent.
+        # `send` pushes the image, and returns a phrase such as "sent SIZE of TOTAL".
         print_line(f"{name} pushed: {await registries.send(image, name)}")
     pinned_name = name._replace(digest=image.descriptor.digest)
     workload = workload_name(name.repository)

@@ -16,7 +16,7 @@ from orchestra.images.oci.platforms import Platform
 NO_PYTHON: Final = "none"
 # The platform of a 32-bit userland on a 64-bit Arm kernel, as in the 32-bit Raspberry Pi OS.
 ARM_ON_64_BITS: Final = Platform("linux", "arm", "v8")
-# The keys of the two node labels, with the pattern of a valid value, in the order of NodeTarget's fields.
+# The node labels for NodeTarget's `python` and `libc`, in that order, each with the pattern of a valid value.
 _LABEL_PATTERNS: Final = {labels.PYTHON: r"3\.\d{1,2}|none", labels.LIBC: r"(glibc|musl)(-\d\.\d{1,3})?"}
 
 
@@ -68,7 +68,7 @@ class NodeTarget(NamedTuple):
     def kernel(self) -> Platform:
         """The platform of the node's kernel, which can be 64-bit although the installed programs are not.
 
-        An ordinary image includes its own libraries, so it can run if it was built for this platform.
+        An image with a base image has its own libraries, so it can run if it was built for this platform.
         """
         return Platform("linux", "arm64") if self.platform == ARM_ON_64_BITS else self.platform
 

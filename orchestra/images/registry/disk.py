@@ -4,7 +4,7 @@ A piece is a blob or a manifest, stored in a file that is named by its digest. I
 `PartialFile` (a draft), and renamed once its digest has been verified.
 
 A master is a control plane server, and may consist of several processes that share these files. "The store"
-is the cluster's key-value database, which replaces etcd and is usually on the same disk.
+is the cluster's key-value database. Unless the cluster uses an external etcd, it is usually on the same disk.
 
 The synchronous methods that access files block, so a master calls them through `RegistryDisk.run`.
 """
@@ -74,8 +74,8 @@ class PartialFile:
         reserve = reserved_bytes(usage.total)
         if usage.free - len(data) < reserve:
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
-        # The master's machine may also be a node. This raises ENOSPC if the data would bring the free space
-        # close to the default threshold at which a node evicts pods.
+        # The master's machine may also be a node, which evicts pods when its disk is nearly full. This raises
+        # ENOSPC if writing the data would bring the free space close to the default eviction threshold.
         DiskBudget(self.path.parent).check(len(data))
         with self.path.open("r+b") as file:
             file.seek(self.size)
@@ -118,7 +118,8 @@ class RegistryDisk:
         self._threads = ThreadPoolExecutor(4, "registry")
         self._lock = threading.Lock()
         # Whether to delete all existing drafts, as leftovers from before a restart, before creating the first
-        # one. A master's child processes set this to False, because the other processes' drafts are in use.
+        # one. Only the master's main process may do so. In its child processes this is set to False, because
+        # they would delete the drafts that other processes are writing.
         self.has_old_drafts = True
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:

@@ -19,9 +19,9 @@ FROM_FILE: Final = "file"
 MIRROR: Final = "kubernetes.io/config.mirror"
 # The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
 PROXY_UID_PREFIX: Final = "proxy"
-# The name prefixes of the proxy's pods. The PROXY pod runs the proxy. A rootless node also has a RELAY pod,
-# which listens on the host's ports and forwards the connections to the proxy. On such a node, one process
-# cannot both listen on those ports and reach the pods, which are in another network namespace.
+# The name prefixes of the proxy's pods. The PROXY pod runs the proxy. If the agent does not run as root, one
+# process cannot both listen on the host's ports and reach the pods, which are in another network namespace.
+# Such a node also has a RELAY pod, which listens on those ports and forwards the connections to the proxy.
 PROXY = "orchestra-proxy"
 RELAY = "orchestra-relay"
 _NAME_MAX: Final = 253

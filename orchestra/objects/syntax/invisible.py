@@ -1,8 +1,8 @@
 """Finds invisible and space-like characters that YAML and JSON do not treat as spaces.
 
 Such characters get into manifests with text that is copied from web pages, chats and word processors. The
-YAML and JSON readers report them, unless they are inside quotes. The YAML writer quotes strings that have
-any.
+YAML and JSON readers reject them with an error, unless they are inside quotes. The YAML writer therefore
+quotes strings that have any.
 """
 
 import re

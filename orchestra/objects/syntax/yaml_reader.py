@@ -134,8 +134,8 @@ def _feed(builder: TreeBuilder, event: Any, line_offset: int) -> None:
 
 def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
     # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag. Such a
-    # scalar is checked for invisible characters, such as a zero-width space. `first_anywhere` finds one
-    # anywhere in a key. `around_value` finds one only at either end of a value, or in place of a space.
+    # scalar is checked for invisible characters, such as a zero-width space. A key must not contain any. In a
+    # value, `around_value` looks only at both ends, and after a leading "-", "?" or "key:".
     if builder.wants_key():
         if event.anchor:
             raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
@@ -148,7 +148,7 @@ def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
     needs_conversion = event.implicit[0] or event.tag in _NON_STRING_TAGS
     if needs_conversion:
         _check_visible(invisible.around_value(event.value) if event.implicit[0] else "", line)
-        # `text` keeps the scalar as it was written, such as `yes` or `0777`.
+        # `text` is the scalar before the conversion: `0777`, where the value is 511.
         builder.scalar(plain_value(event.value), line, text=event.value, anchor=anchor)
     else:
         builder.scalar(event.value, line, anchor=anchor)

@@ -6,8 +6,8 @@ elsewhere, so Helm charts allow those two ports. We therefore let a rule that al
 master's address also allow that master's real port.
 
 The leading master (the one that runs the controllers) adds such rules to a copy of each policy, from which it
-computes what the nodes enforce. `verdicts.py`, which computes whether the policies allow a given connection,
-must make the same exception for the masters' ports.
+computes what the nodes enforce. `verdicts.py` computes whether the policies allow a given connection without
+these extra rules. It instead treats a master's real port as 443 or 6443, and the two must agree.
 """
 
 from collections.abc import Collection

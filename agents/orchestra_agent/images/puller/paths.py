@@ -31,9 +31,9 @@ def resolve_links(
 ) -> bytes:
     """Resolves all symbolic links in a clean path below `root`. The resulting clean path need not exist.
 
-    `root` ends with a slash. `directories` has paths that are known to be real directories, which saves
-    system calls. `count_work` is called for each link that is followed, and may raise to reject a layer that
-    causes too much work. Raises: LayerRejected, OSError.
+    `root` ends with a slash. `directories` has clean paths that are known to be directories and not links,
+    which saves system calls. `count_work` is called for each link that is followed, and may raise to reject a
+    layer that causes too much work. Raises: LayerRejected, OSError.
     """
     for _ in range(_LINKS_MAX):
         if path in directories:

@@ -22,14 +22,15 @@ _MODE: Final = 0o777
 _SET_GROUP_ID: Final = 0o2000
 
 
-def follows_kubelet_defaults(pod: core.Pod, spawner_root: str) -> bool:
-    """Returns whether a pod's volumes get exactly the kubelet's modes and sizes.
+def follows_kubelet_defaults(pod: core.Pod, mount_namespace_root: str) -> bool:
+    """Returns whether a pod's volumes get the same file permissions and tmpfs sizes as under the kubelet.
 
     They do if a container of the pod names an image, and the node has a mount namespace for volumes. (Unlike
-    Kubernetes, Orchestra also runs pods without images, whose programs come from the node.) `spawner_root` is
-    the path at which the agent sees the "/" of that namespace, or "" if the node has none.
+    Kubernetes, Orchestra also runs pods without images, whose programs come from the node.)
+    `mount_namespace_root` is the path at which the agent sees the "/" of that namespace, or "" without one.
     """
-    return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
+    containers = (*pod.spec.initContainers, *pod.spec.containers)
+    return bool(mount_namespace_root) and any(each.image for each in containers)
 
 
 def fs_group(pod: core.Pod) -> int:
@@ -49,8 +50,8 @@ def provide_empty_dir(
 ) -> None:
     """Makes the directory if it is missing, and sets its mode and group.
 
-    `group` is the pod's fsGroup, or -1 if it has none. `is_sticky` adds the sticky bit to the default mode.
-    Raises: VolumeFailure, OSError.
+    `group` is the pod's fsGroup, or -1 if it has none. Unless `source` sets a mode, the directory gets 0777,
+    or 1777 (like /tmp) with `is_sticky`. Raises: VolumeFailure, OSError.
     """
     if source.medium not in ("", MEMORY):
         raise VolumeFailure(f'emptyDir: medium "{source.medium}" is not supported: use "" or Memory')

@@ -6,8 +6,9 @@ the replica, and the *task* in progress, such as a move. `plans.copies.planner` 
 `VolumeObserved`, the current state of one volume. This module carries the step out: it writes the record,
 deletes pods, or has agents run copy commands.
 
-A `RunJob` step runs such commands, and involves no Kubernetes Job. Its `job` is the key under which its
-failures are counted. Each task has its own key, and the periodic replication has the key `replicas.JOB`.
+A *job* here is a task, or the periodic replication to the replica, and never a Kubernetes Job. A `RunJob`
+step runs a job's copy commands. Its `job` is the key under which the consecutive failures (`JobFailures`) are
+counted. Each task has its own key, and the replication has the key `replicas.JOB`.
 
 For a replicated volume, the controller also maintains two *status annotations*: how current the replica is,
 and why the volume cannot fail over.
@@ -103,8 +104,7 @@ class VolumeCopiesReconciler:
         # The state of each volume that is kept only in memory, such as failures, by the volume's name.
         self._memories = self._observer.memories
         self.informers = (*self._observer.caches.informers, self._observer.nodes)
-        # The unused informer is that of PersistentVolumeClaims.
-        self._pods, _, self._volumes, classes, nodes = self.informers
+        self._pods, _claims, self._volumes, classes, nodes = self.informers
         self._volumes.subscribe(self._volume_changed)
         self._pods.subscribe(self._pod_changed)
         classes.subscribe(self._class_changed)
@@ -166,8 +166,8 @@ class VolumeCopiesReconciler:
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
-            # Every change increments a version annotation. The volume's node saves a copy of this object.
-            # After a restore from a backup, the versions show whether that copy is newer than the stored one.
+            # Increments a version annotation. The volume's node also saves this PersistentVolume on its disk.
+            # After the cluster is restored from a backup, the versions show which of the two is newer.
             advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
@@ -223,6 +223,7 @@ class VolumeCopiesReconciler:
                 await self._write(observed, step.on_success(results[-1]))
                 memory.failures.pop(step.job, None)
                 if step.job == replicas.JOB:
+                    # The planner uses these times to decide when the next replication is due.
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
                     # The replica's node runs the last command. It evidently has disk space now.
@@ -260,7 +261,7 @@ class VolumeCopiesReconciler:
         except ApiError as error:
             log.warning("a step with a volume's copies has failed", volume=name, job=run.job, why=error)
             before = memory.failures.get(run.job, JobFailures(message="", at_ns=0, tries=0, agent_errors=0))
-            # Errors that an agent reports itself have a separate limit, after which a task is given up.
+            # A task is given up after fewer `agent_errors`, which an agent reports itself, than other errors.
             agent_errors = before.agent_errors + 1 if isinstance(error, BadRequest) else before.agent_errors
             now_ns = self._context.clock.monotonic_ns()
             memory.failures[run.job] = JobFailures(

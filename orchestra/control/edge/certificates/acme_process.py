@@ -33,7 +33,7 @@ _REQUEST_SECONDS: Final = 20
 # How long one step polls for the authority to finish its work.
 _POLL_SECONDS: Final = 90
 _ANSWER_BYTES_MAX: Final = 256 * 1024
-_MESSAGE_MAX: Final = 400
+_MESSAGE_CHARS_MAX: Final = 400
 _NONCE_TRIES: Final = 5
 _TOKEN: Final = re.compile(r"[A-Za-z0-9_-]{1,256}")
 # The statuses of RFC 8555, §7.1.6. A "processing" authorization exists only in drafts of that RFC.
@@ -118,7 +118,7 @@ def _error_text(error: BaseException | None) -> str:
                 break
             error = cause
         text = str(getattr(error, "strerror", None) or error or "it gives no reason")
-    return "".join(each if each.isprintable() else " " for each in text[:_MESSAGE_MAX])
+    return "".join(each if each.isprintable() else " " for each in text[:_MESSAGE_CHARS_MAX])
 
 
 def _with_any_status(resource: dict[str, Any]) -> dict[str, Any]:
@@ -142,8 +142,8 @@ def _order_failure(order: messages.Order) -> OrderFailed:
 def _authorization_failure(authorization: messages.Authorization) -> OrderFailed:
     """Returns the error for an authorization that is neither valid nor invalid, but "expired", for example.
 
-    The error's `hosts` is empty, because the host has not failed a validation. The leader would delay the
-    next order for each host that is listed there.
+    The error's `hosts` is empty, because the host has not failed a validation. If it were listed, the leader
+    would back off before ordering a certificate for it again.
     """
     host = authorization.identifier.value
     return OrderFailed(f"the authorization of {host:.253} has the status {authorization.status.name!r}")
@@ -195,8 +195,8 @@ class AcmeSession:
         if status in _ACCOUNT_CLOSED:
             raise OrderFailed(f"the account is {status}: {_NEW_ACCOUNT_ADVICE}")
         self.net.account = messages.RegistrationResource(body=found, uri=url)
-        # Status 200 means that the account existed, so update its email address if that differs. Let's
-        # Encrypt stores no email addresses, so it gets this update at every sign-in.
+        # Status 200 means that the account existed, so update its email address if that differs. With Let's
+        # Encrypt it always differs, because that authority stores no email addresses.
         if answer.status_code == HTTPStatus.OK and email and found.emails != (email,):
             self._post(url, messages.UpdateRegistration(contact=registration.contact))
 

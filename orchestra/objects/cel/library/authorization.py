@@ -12,6 +12,7 @@ function that computes its CEL cost, as Kubernetes counts it.
 An implementation's first argument, an `EvalRun`, is the state of the current evaluation. Its `charge_work`
 deducts from a budget of "work", and aborts the evaluation when that runs out. Work is Orchestra's estimate of
 CPU time and memory. It is counted separately from CEL cost, which underestimates some operations.
+PARSING_WORK is a small fixed amount of work, about that of parsing a short string.
 """
 
 from dataclasses import replace
@@ -71,7 +72,7 @@ def _field_setter(field: str) -> Function:
     """Returns the implementation of a method that sets this field of the AccessCheck."""
 
     def set_field(run: EvalRun, builder: CheckBuilder, text: str) -> ResourceCheck:
-        # This pays for copying the AccessCheck. Despite its name, PARSING_WORK is just a small fixed charge.
+        # This pays for copying the AccessCheck.
         run.charge_work(PARSING_WORK)
         change: dict[str, Any] = {field: _require_not_blank(field, text) if field == "resource" else text}
         return ResourceCheck(builder.decide, replace(builder.access_check, **change))

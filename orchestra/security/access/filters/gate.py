@@ -7,7 +7,7 @@ right is one permission, expressed as `Attributes`. A superuser is a user who ha
 Unlike Kubernetes, Orchestra keeps a record of the certificates and tokens that it issues in its database, so
 that they can be revoked. These are "stored credentials". ServiceAccount tokens are not among them.
 
-The Gate also checks all open streams again whenever a credential or a right may have been removed. Each such
+The Gate also checks open streams again whenever a credential or a right may have been removed. Each such
 change increments `Gate.epoch`, which invalidates the callers that are cached on connections.
 """
 
@@ -86,11 +86,11 @@ class OpenStream(Protocol):
 
     @property
     def depends_on_objects(self) -> bool:
-        """Whether the caller can lose access to the stream when an API object changes, or when time passes.
+        """Whether to check the stream again periodically, and when API objects that grant access change.
 
         For example, a role is changed, or the pod to which the caller's token is bound is deleted. This is
-        false for the stream that connects a node agent (Orchestra's kubelet) to the master. The agent loses
-        access only if its credential is revoked.
+        false for an exempt caller, and for the connection of a node agent (Orchestra's kubelet), which needs
+        no role. Those streams are checked again when a credential is removed or the cluster's keys change.
         """
         ...
 
@@ -102,9 +102,9 @@ class OpenStream(Protocol):
 class Gate:
     """Authenticates and authorizes the calls to a master.
 
-    `run` must be running as a background task. `keys` is this master's copy of the cluster's cryptographic
-    keys. With `trusts_local`, a process on the master's machine needs no credentials if it runs as root or
-    as the same Unix user as the master.
+    `run` must be running as a background task. `keys` is this master's copy of the cluster's CA certificates
+    and signing keys. With `trusts_local`, a process on the master's machine needs no credentials if it runs
+    as root or as the same Unix user as the master.
     """
 
     def __init__(
@@ -150,9 +150,8 @@ class Gate:
         self._authenticator.attach(credential_cache, authorizer)
         # Flow control shares the authorizer's informers. `informers.of(kind)` returns a kind's informer.
         self.flows.attach(authorizer.informers.of)
-        # These are called when a credential is removed, when a login to Orchestra's web dashboard ends, and
-        # when a user may have lost a right.
         credential_cache.on_removal = self._invalidate_all
+        # A session is a login to Orchestra's web dashboard.
         credential_cache.on_session_end = authorizer.on_permission_loss = self._invalidate_object_dependents
 
     @property

@@ -5,8 +5,9 @@ A backup begins with the "store", in the format of the Raft snapshots in a data 
 of the last included log entry, and the members. An "annex" may follow the store: a ZIP archive with container
 images and the data of PersistentVolumes (see `orchestra.store.persistence.backup_archive`).
 
-A restore brings back the keys, their earlier revisions, and the etcd-style leases. The restored members form
-a new cluster. All of them must be restored from the same file, so that they start with the same state.
+Orchestra's store implements etcd's API. A restore brings back its keys, their earlier revisions, and the
+leases that make keys expire. The restored members form a new cluster. All of them must be restored from the
+same file, so that they start with the same state.
 
 A `MemberIdentity` has the ids of a Raft member and of its cluster, and a `Bootstrap` has the ids and the
 member list for a new member. `Disk` is an interface to the file system, and `SystemDisk` is the real one.
@@ -14,7 +15,7 @@ member list for a new member. `Disk` is an interface to the file system, and `Sy
 A file that `etcdctl snapshot save` fetched from Orchestra is accepted too. It has the same bytes, padded to
 a multiple of 512 bytes, and followed by their SHA-256.
 
-The command line and `master/backups` call this module. Except for `backup_parts`, it does blocking file I/O.
+Except for `backup_parts`, this module does blocking file I/O.
 """
 
 from collections.abc import Iterable, Iterator
@@ -73,7 +74,8 @@ class BackupInfo:
     term: int
     # A digest of the store's contents, without the membership. Backups of equal stores have equal hashes.
     hash: str
-    # The ids of the member that saved the backup, and of its cluster. `restore_backup` returns the new ids.
+    # The ids of the member that saved the backup, and of its cluster. In the result of `restore_backup`, they
+    # are those of the restored member instead.
     cluster_id: str
     member_id: str
 
@@ -150,7 +152,7 @@ def write_backup(
     """Writes a backup to a file atomically.
 
     `parts` is the result of `backup_parts`. `items` are the files for the annex, as (name, data, error). The
-    error says why the caller could not read that image or volume, or is "". It is saved with the file.
+    error says why the caller could not read that image or volume, or is "". The annex records it.
 
     Raises: Damaged, DiskFull, DiskFailed.
     """
@@ -234,7 +236,7 @@ def _write_data_directory(
     disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info: BackupInfo
 ) -> BackupInfo:
     """Writes the snapshot, then an empty Raft log (`Journal`), and then the file with the member's ids."""
-    # This empty file marks the directory as incomplete until the end of this function.
+    # This empty file marks the directory as incomplete, so that no member starts from an interrupted restore.
     replace_file(disk, data_dir / RESTORING, b"")
     mark = SnapshotMark(info.index, info.term, bootstrap.configuration)
     identity = identity_of(bootstrap, mark)

@@ -87,7 +87,7 @@ def plan(observed: AutoscalerObserved, history: AutoscalerHistory) -> Autoscaler
     # Removes the condition that an earlier decision may have set while the target had no replicas.
     report.drop(reason=_DISABLED)
     serving = (pod.metadata.uid for pod in observed.pods if pod.status.phase == "Running" and is_ready(pod))
-    # The history records when each pod was serving, which `propose` needs to interpret the measurements.
+    # `propose` compares the time of each measurement with the times at which the pods were serving.
     history = history.with_serving(serving, observed.now_ns)
     if current > spec.maxReplicas:
         return AutoscalerPlan(
@@ -156,6 +156,7 @@ def _plan_from_metrics(
         except UnusableMetric as error:
             errors[index] = error
     awaited = {index for index, error in errors.items() if isinstance(error, NoMeasurements)}
+    # The wait began at `waiting_since_ns`. After _AWAIT_MAX_NS, missing measurements count as failures.
     since_ns = now_ns if history.waiting_since_ns is None else history.waiting_since_ns
     history = replace(history, waiting_since_ns=since_ns if awaited else None)
     if now_ns - since_ns >= _AWAIT_MAX_NS:
@@ -183,14 +184,15 @@ def _plan_from_metrics(
         now_ns,
         current=current,
         wanted=wanted,
-        # The highest proposal if each pod with a brief measurement is counted as using no CPU. The scale-up
-        # policies start from recent values of this, so that repeated spikes do not each add replicas.
+        # The highest proposal if each pod with a brief measurement is counted as using no CPU. For a spike, a
+        # scale-up policy such as "add 4 pods" is applied to the recent maximum of this number, so that
+        # repeated spikes do not each add 4 more.
         sustained=max(each.sustained for each in proposals.values()),
         # The highest proposal of the metrics without any brief measurement. The scale-down stabilization
-        # window limits the effect of spikes, and a proposal up to this number does not count as a spike.
+        # window remembers a proposal that is due to a spike only up to a cap. That cap is at least `steady`.
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
-        # A scale-down stops at this number. It allows one extra replica for each pod whose measurement is
-        # unreliable, for example because it is brief.
+        # A scale-down stops at this number, which keeps replicas for the pods whose load may have been
+        # missed, for example by a brief measurement.
         floor=max(each.floor for each in proposals.values()),
         # Whether the measurements may understate the load. If so, a drop in `wanted` does not restart the
         # scale-up stabilization window. `has_latecomers` means that the proposal ignores the usage of some

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 # The error for each `reason` of a failed validation. Any other reason gives Invalid.
 _ERRORS: Final[Mapping[str, type[ApiError]]] = {"Forbidden": Forbidden, "RequestEntityTooLarge": TooLarge}
 _FAILURES_KEY: Final = "validation.policy.admission.k8s.io/validation_failure"
-# A write reports no more failures than this as warnings, and as many to the audit log.
+# The limit on a request's warnings, on its audited failures, and on the values of each audit annotation.
 _REPORTED_MAX: Final = 64
 # Once a write is conditional on this many other objects being unchanged, `_parameter_by_name` adds no more.
 _PRECONDITIONS_MAX: Final = 32
@@ -82,7 +82,8 @@ class PolicyReview:
             return
         # For each key of the policy's auditAnnotations, the ordered set of its values.
         annotations: defaultdict[str, dict[str, None]] = defaultdict(dict)
-        # `_expressions.run` calls this with an Evaluation, to get the failures and the audit annotations.
+        # `_expressions.run` passes this an `Evaluation`, which runs CEL with the request's variables. The
+        # verdict has the failed validations and the audit annotations.
         evaluate = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
             # Both the rules and the label selectors of the binding's matchResources have to match.
@@ -144,8 +145,8 @@ class PolicyReview:
         under review: the write commits only if the object is unchanged. A transaction can hold only so many
         preconditions. Once there are too many, the object is read directly from the store, which adds none.
         """
-        reviewed_write = self._attributes.lookup_request
-        if len(reviewed_write.preconditions) < _PRECONDITIONS_MAX:
+        write_preconditions = self._attributes.lookup_request.preconditions
+        if len(write_preconditions) < _PRECONDITIONS_MAX:
             found = await self._attributes.lookup(kind, name, namespace)
             return [] if found is None else [found]
         try:
@@ -199,6 +200,7 @@ class PolicyReview:
         if self._audited_failures:
             attributes.annotate(_FAILURES_KEY, json.dumps(self._audited_failures, separators=(",", ":")))
         if denial is not None:
+            # This only supplies the wording `pods "web" is forbidden: ...`, the kind and the name.
             refusal = attributes.forbidden(denial.message)
             # The cause has a message, but no field path and no reason.
             causes = [Violation("", denial.message, "")]
