@@ -3,6 +3,9 @@
 An example is decoding or validating a very large object in the API server. `compute_in_thread` moves such
 work to a thread, and charges its time to the request's flow, in the sense of Kubernetes' API Priority and
 Fairness. `LongStepPacer` spaces out long steps that must stay on the event loop.
+
+The same event loop runs Raft, which replicates the cluster's data between the control-plane servers. Its
+heartbeats must not be held up.
 """
 
 import asyncio
@@ -22,7 +25,7 @@ T = TypeVar("T")
 # The pause before each long step on the event loop. It suffices for Raft's heartbeats and a few requests.
 _PAUSE_SECONDS: Final = 0.005
 # A worker thread alternates between this much CPU time and a sleep of the same length. The sleep frees the
-# GIL, so that the event loop can exchange Raft's messages with the other control-plane servers.
+# GIL, so that the event loop can send and receive Raft's messages.
 _THREAD_PAUSE_SECONDS: Final = 0.05
 
 
@@ -49,7 +52,7 @@ class FlowAccount:
 
     @property
     def caller(self) -> object:
-        """A key that identifies the request's flow. Requests of the same flow have equal keys."""
+        """A key that identifies the request's flow, which `compute_in_thread` uses to serve flows in turn."""
         return None
 
     def release_seat(self) -> None:

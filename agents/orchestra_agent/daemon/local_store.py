@@ -30,7 +30,8 @@ from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 
 log = get_logger("agent.store")
 
-# The names of the files. `StoredState` explains their contents.
+# The file names. `_BOOT` holds the last `boot_id()`. Each other file holds the `StoredState` field that is
+# named like its constant.
 _CONFIGS = "configs"
 _BOOT = "boot"
 _ADDRESS = "address"
@@ -67,8 +68,9 @@ class StoredState(NamedTuple):
     services: bytes = b""
     # The address ranges of the cluster and its nodes.
     network: bytes = b""
-    # The loopback address that is assigned to each Service. Some nodes cannot give pods their own IP
-    # addresses, and run all pods in the host's network. Such a node uses these instead of cluster IPs.
+    # The loopback address (127.x.y.z) of each Service. Some nodes cannot give pods their own IP addresses,
+    # and run all pods in the host's network. There, pods reach a Service at this address instead of its
+    # cluster IP.
     loopback: bytes = b""
     # The PersistentVolumes and PersistentVolumeClaims.
     volumes: bytes = b""
@@ -137,9 +139,9 @@ class NodeStateStore:
         self._writing = asyncio.Lock()
 
     def load(self, boot: str) -> StoredState:
-        """Reads all files, and moves damaged ones aside. boot: the current boot_id(). Blocks.
+        """Reads all files, and moves damaged ones aside. It does blocking I/O.
 
-        Raises: OSError, OrchestraError.
+        `boot` is the current `boot_id()`. Raises: OSError, OrchestraError.
         """
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         pods: dict[str, core.Pod] = {}

@@ -8,8 +8,8 @@ from typing import Any, TypeAlias
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.codec.suggestions import nearest as most_similar
 
-# An OpenAPI schema as JSON. It may have the non-standard key "$name", with a type name such as "ObjectMeta",
-# which is then printed instead of "Object".
+# An OpenAPI schema as JSON. To the schemas of `metadata` and its fields, the caller adds the non-standard key
+# "$name", with a type name to print, such as "ObjectMeta" instead of "Object".
 JsonSchema: TypeAlias = dict[str, Any]
 
 _WIDTH = 80

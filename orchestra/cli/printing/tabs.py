@@ -31,8 +31,8 @@ def display_width(text: str) -> int:
 def align(text: str, *, padding: int = 2, width_min: int = 0, widths: list[int] | None = None) -> str:
     """Replaces tabs by spaces.
 
-    `width_min` is a minimum width for all columns. `widths` has one for each column, and is updated in place.
-    To print a table in several parts, pass the same list for each part.
+    `width_min` is a minimum width for all columns. `widths` has a minimum for each column, and is updated in
+    place to the widths used. To print a table in several parts, pass the same list for each part.
     """
     rows = [line.split("\t") for line in text.split("\n")]
     # The width of each cell. The last cell of a row is not padded.

@@ -34,7 +34,7 @@ def parse_key_values(text: str, what: str) -> dict[str, str]:
     return found
 
 
-def annotations(pairs: Sequence[str]) -> dict[str, str]:
+def parse_annotations(pairs: Sequence[str]) -> dict[str, str]:
     """Parses the values of --annotations. Each is one key=value pair, and is not split at commas.
 
     Raises: UsageError.
@@ -48,7 +48,7 @@ def annotations(pairs: Sequence[str]) -> dict[str, str]:
     return found
 
 
-def environment(pairs: Sequence[str]) -> list[core.EnvVar]:
+def parse_environment(pairs: Sequence[str]) -> list[core.EnvVar]:
     """Parses the values of --env.
 
     Raises: UsageError.
@@ -63,10 +63,7 @@ def environment(pairs: Sequence[str]) -> list[core.EnvVar]:
 
 
 def parse_port_number(text: str) -> int:
-    """Parses a port.
-
-    Raises: UsageError.
-    """
+    """Parses a port number from 1 to 65535. Raises: UsageError."""
     if not _PORT.fullmatch(text) or not 0 < int(text) < 65536:
         raise UsageError(f'invalid port "{text[:99]}": must be between 1 and 65535')
     return int(text)

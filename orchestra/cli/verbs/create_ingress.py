@@ -71,7 +71,7 @@ async def _create_ingress(session: Session) -> int:
     printer = ChangePrinter(session)
     name = generated.one_name(session.arguments, subcommand="ingress")
     ingress = build_ingress(name, options.rule, options.default_backend)
-    ingress.metadata.annotations.update(generated.annotations(options.annotation))
+    ingress.metadata.annotations.update(generated.parse_annotations(options.annotation))
     if class_name := getattr(options, "class"):
         ingress.spec.ingressClassName = class_name
     # `create` sends the Ingress to the server. `finish` prints the resulting object if --output asks for it.

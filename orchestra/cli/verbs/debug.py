@@ -37,7 +37,7 @@ def _container_from_flags(session: Session, name: str) -> core.Container:
     options = session.options
     command = session.trailing_arguments or ([] if options.image else [_SHELL])
     container = generated.container(
-        name, image=options.image, command=command, env=generated.environment(options.env)
+        name, image=options.image, command=command, env=generated.parse_environment(options.env)
     )
     if options.stdin:
         container.stdin = True

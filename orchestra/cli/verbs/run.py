@@ -46,13 +46,13 @@ async def _run(session: Session) -> int:
             image=options.image,
             command=words if as_command else (),
             args=() if as_command else words,
-            env=generated.environment(options.env),
+            env=generated.parse_environment(options.env),
             port=generated.parse_port_number(options.port) if options.port else 0,
         ),
         labels=generated.parse_key_values(options.labels, what="label"),
         restart_policy=options.restart,
     )
-    new_pod.metadata.annotations.update(generated.annotations(options.annotations))
+    new_pod.metadata.annotations.update(generated.parse_annotations(options.annotations))
     attaches = options.attach or options.stdin
     if options.rm and not attaches:
         raise UsageError("--rm should only be used for attached containers")

@@ -14,7 +14,7 @@ from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.resources.arguments import select
-from orchestra.cli.resources.generated import environment
+from orchestra.cli.resources.generated import parse_environment
 from orchestra.cli.resources.set_commands import (
     CONTAINERS,
     FLAGS,
@@ -42,8 +42,8 @@ async def _set_env(session: Session) -> int:
     removals = [edit for edit in edits if "=" not in edit and edit.endswith("-")]
     variables = [
         *await _variables_from_source(session),
-        # `environment` converts the strings NAME=VALUE into a list of EnvVars.
-        *environment([edit for edit in edits if edit not in removals]),
+        # `parse_environment` converts the strings NAME=VALUE into a list of EnvVars.
+        *parse_environment([edit for edit in edits if edit not in removals]),
     ]
     for variable in variables:
         variable.name = options.prefix + variable.name

@@ -26,7 +26,7 @@ class WriteCalls(KindCalls):
     A custom resource has no protobuf message. It is passed as a dictionary or as a ParsedObject, which holds
     its JSON content and its `metadata`. Requests and responses wrap the object in an "envelope": the message
     `api.Object`, which can hold any kind. If `obj` is a message or a ParsedObject, `from_envelope` with
-    `like=obj` returns the same type (ObjectOrAnyT).
+    `like=obj` returns the same type. The TypeVar ObjectOrAnyT is that type, or Any for a dictionary.
 
     `_call`, from KindCalls, chooses an API server (`endpoint`), and makes a gRPC call to it. The lambda
     selects the RPC, such as Create of the gRPC service `objects`. `write=True` forbids retrying a call that

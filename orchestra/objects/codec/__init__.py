@@ -5,8 +5,8 @@ treatment with the field option `k8s` (see `options.proto`). The output follows 
 fields that Go tags `json:",inline"` are merged into their parent, times are in RFC 3339, quantities in
 canonical form, IntOrString is a plain value, and int64 a number. `served_json` is like `to_json`, but has
 exactly the fields that Kubernetes' API server writes, including empty ones such as `resources: {}`. Decoding
-is strict and reports all problems at once, with their paths. The rules of individual kinds are checked later,
-by validation.
+reports all problems at once, with their paths. By default, an unknown field is a problem too. The rules of
+individual kinds are checked later, by validation.
 
 Start with `schema`, which describes a message's JSON form, and then read `encode` and `decode`.
 """

@@ -1,8 +1,8 @@
 """Evaluates a webhook's match conditions, or a ValidatingAdmissionPolicy, for one admission request.
 
-The caller is `orchestra.store.objects.admission.expressions`. That module first tries an evaluation on the
-event loop with a small "inline budget" of CEL cost. After InlineBudgetExceeded, it repeats the evaluation in
-a thread with Kubernetes' full budgets. The error messages are Kubernetes'.
+The caller is `orchestra.store.objects.admission.expressions`. That module first evaluates *inline* (directly
+on the event loop), with a small "inline budget" of CEL cost. After InlineBudgetExceeded, it repeats the
+evaluation in a thread with Kubernetes' full budgets. The error messages are Kubernetes'.
 
 `AdmissionPrograms` has the compiled expressions of the policy or webhook, in the order of its spec. An
 `Expression` has a `program` if it has compiled, and otherwise a `problem`, the compiler's error message.
@@ -19,8 +19,8 @@ from orchestra.objects.expressions.compiling import AdmissionPrograms, Expressio
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
 
-# Kubernetes' limits: on the cost of all match conditions, on the result of a messageExpression, and on the
-# value of an audit annotation.
+# Kubernetes' limits on the total cost of the match conditions, on the length of a messageExpression's result,
+# and on the length of an audit annotation's value.
 _CONDITIONS_COST_MAX: Final = 2_500_000
 _MESSAGE_BYTES_MAX: Final = 5 << 10
 _ANNOTATION_CHARS_MAX: Final = 10 << 10

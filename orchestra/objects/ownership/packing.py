@@ -8,11 +8,12 @@ are called the *pack*, and hold all real entries:
 
 A *piece* is one serialized ManagedFieldsEntry without its time, compressed with deflate and the preset
 dictionary in `compression_dictionary`. Objects that were created from one template have equal pieces, so
-caches avoid nearly all compression and decompression.
+caches avoid nearly all compression and decompression. Indexing a cache, as in `_inflated[piece]`, computes
+the value if it is missing.
 
 In parsed form, the entries are `Entries`: a dictionary from an `Owner` (field manager, operation, subresource
-and, for an Update, API version) to a `ManagedEntry` (the owner's fields). `unpacked` keeps each entry's
-compressed bytes in `ManagedEntry.piece`, so that `packed` need not compress an unchanged entry again.
+and, for an Update, API version) to a `ManagedEntry` (the owner's fields, and the entry's time in `seconds`).
+`unpacked` also fills `ManagedEntry.piece`, so that `packed` need not compress an unchanged entry again.
 
 The pack is the last thing in the serialized ObjectMeta, which otherwise never ends with MARK. So the store
 can find the pack and expand it for a client without decoding the object.
@@ -53,7 +54,8 @@ _END: Final = bytes((1, MARK))
 _HEAD: Final = struct.Struct("<qI")
 _LENGTH: Final = struct.Struct("<I")
 _TRAILER_BYTES: Final = _LENGTH.size + len(_END)
-# Raw deflate with a window of 8 KiB and small tables, which is several times quicker to set up.
+# Raw deflate with a window of 8 KiB and small tables. That is several times quicker to set up than with
+# zlib's defaults.
 _WINDOW = -13
 _MEMORY_LEVEL = 5
 # The protobuf tag of ObjectMeta.managedFields (field 17, length-delimited).
@@ -242,7 +244,7 @@ def _parse(piece: bytes) -> tuple[tuple[Owner, ManagedEntry], int]:
     return found, 10 * len(entry)
 
 
-# Indexing a Memo calls its function, unless the result is cached. The number is the cache's limit in bytes.
+# Each number is the cache's limit in bytes.
 _deflated: Final = Memo(_deflate, 256 << 10)
 _inflated: Final = Memo(_inflate, 512 << 10)
 _parsed: Final = Memo(_parse, 1 << 20)

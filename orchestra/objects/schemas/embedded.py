@@ -26,7 +26,7 @@ RESOURCE_META_FIELDS: Final = frozenset(("apiVersion", "kind", "metadata"))
 def read_metadata(value: Any, *, strict: bool) -> tuple[dict[str, Any], tuple[FieldProblem, ...]]:
     """Returns metadata without its unknown and malformed fields, and the problems that were found.
 
-    strict: also report unknown fields as problems.
+    A malformed field is always a problem. An unknown field is one only with `strict`.
     """
     decoded = decode(meta.ObjectMeta, {} if value is None else value, strict=strict)
     return {key: item for key, item in to_json(decoded.message).items() if item is not None}, decoded.problems

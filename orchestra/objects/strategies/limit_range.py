@@ -1,4 +1,4 @@
-"""The API strategy for LimitRange: its rules for writes, and how it is printed.
+"""The API strategy for LimitRange: its defaulting and validation, and how it is printed.
 
 A LimitRange sets defaults and bounds for the resources of each container, pod and PersistentVolumeClaim in a
 namespace. The base class in `strategy.py` documents each attribute and hook of a strategy.
@@ -81,6 +81,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                 errors.invalid(
                     f"{path}.type", item.type, f"must be Container, Pod, {_CLAIM}, or have a domain"
                 )
+            # Reports a type that is already in `types`, and otherwise adds it.
             errors.unique(f"{path}.type", item.type, seen=types)
             _validate_quantities(errors, path, item)
             # `_validate_ordering` must not get a malformed quantity. Such a quantity always causes a
@@ -112,6 +113,7 @@ def _validate_quantities(errors: FieldErrors, path: str, item: core.LimitRangeIt
         if item.type == "Pod" and amounts and field.startswith("default"):
             errors.forbidden(f"{path}.{field}", "only the type Container has defaults")
         for name, quantity in sorted(amounts.items()):
+            # `validate_resource_name` accepts only the resources of containers, which exclude "storage".
             if name != "storage" or item.type in ("Container", "Pod"):
                 validate_resource_name(errors, name, f"{path}.{field}[{name}]")
             errors.quantity(f"{path}.{field}[{name}]", quantity.string)

@@ -37,7 +37,8 @@ class ReservationSet:
     """Everything that one write acquires, releases and depends on. Combine two with `+`."""
 
     acquired: Sequence[Reservation] = ()
-    # Operations that need no comparison. Most of them delete the keys of earlier reservations.
+    # Unconditional operations. Most delete the keys of earlier reservations. Despite the name, this may also
+    # hold any other Op that has to commit with the write.
     released: Sequence[Op] = ()
     # Further comparisons that must hold for the write.
     preconditions: Sequence[Compare] = ()
@@ -84,7 +85,7 @@ class ReservationSet:
 NO_RESERVATIONS = ReservationSet()
 
 
-def rewrite_reservation(obj: ApiObject) -> Reservation:
+def object_update_reservation(obj: ApiObject) -> Reservation:
     """Returns a reservation that stores another object, such as a ResourceQuota, in the same transaction.
 
     `obj` is the caller's copy of the stored object, with the changes to store and with its resourceVersion as

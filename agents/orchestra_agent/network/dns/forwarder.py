@@ -52,7 +52,8 @@ class DnsForwarder:
         now = self._settings.now()
         # `reload` reads resolv.conf again, and returns whether its list of resolvers has changed.
         if self._resolvers.reload():
-            # The new resolvers may give different answers, for example after a VPN has connected.
+            # The new resolvers may give different answers, for example after a VPN has connected. The old
+            # answers stay in the cache as stale ones.
             self._cache.expire_all(now)
             self._reply_count_when_silent = -1
         return self._cache.get(question, now)
@@ -87,8 +88,8 @@ class DnsForwarder:
         lookup = self._start_or_join_lookup(question, client)
         if lookup is None:
             return self.stale_or_servfail(question)
-        # How long this client waits before it gets the stale answer or SERVFAIL. With None, it waits until
-        # the lookup ends.
+        # `timeout_s` is how long this client waits before it gets the stale answer or SERVFAIL. With None, it
+        # waits until the lookup ends.
         timeout_s = None
         if self._reply_count_when_silent == self._resolvers.reply_count:
             timeout_s = self._settings.silent_wait_s
@@ -123,7 +124,7 @@ class DnsForwarder:
             del self._lookups[question]
             self._quota.release(client)
         if reply is None:
-            # The question is then not forwarded again for a while.
+            # For a while, `cached` then returns the stale answer or SERVFAIL, so no new lookup is started.
             self._cache.record_failure(question, self._settings.now())
             return self.stale_or_servfail(question)
         # `data` is the reply in wire format, and `answer` its decoded response code and records.

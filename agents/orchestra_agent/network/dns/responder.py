@@ -23,7 +23,7 @@ from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.zone import Zone
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
-# The size limit of the reply cache. Each Service adds room for about one more reply.
+# The reply cache's size limit is the first number, plus the second (about one reply) for each Service.
 REPLY_CACHE_BYTES = 512 << 10
 REPLY_CACHE_BYTES_PER_SERVICE = 300
 # The longest chain of CNAMEs (ExternalName Services) that is followed.
@@ -116,9 +116,8 @@ class DnsResponder:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
         self._clear_cache_if_full()
-        # The zone gives the dependency None to an answer that no Service affects. Drop it to save memory,
-        # unless it is the only one: the cache adds a query's length to `size_bytes` once for each dependency,
-        # so a query without any would not count towards the size limit.
+        # The zone gives the dependency None to an answer that no Service affects. Drop it to save memory, but
+        # keep at least one dependency: without any, the cache's `size_bytes` would omit the query's length.
         if dependencies != {None}:
             dependencies.discard(None)
         # The first two bytes of a message are its id, which differs for each query. A TCP query's key is
@@ -181,7 +180,7 @@ class DnsResponder:
         return task
 
     def _keep_search_going(self, question: DnsQuestion, answer: DnsAnswer) -> DnsAnswer:
-        """Replaces SERVFAIL by NXDOMAIN if the name is a resolvable name with a search domain appended.
+        """Replaces SERVFAIL by NXDOMAIN if the name would resolve without its appended search domain.
 
         A client tries each domain of its search list before it asks for the name as it was given. musl stops
         at the first SERVFAIL, and would never reach the name that the zone or the cache can answer.

@@ -1,4 +1,4 @@
-"""Tracks the ports on which the ingress proxy (HAProxy) listens, and publishes each change.
+"""Tracks the ports on which the ingress proxy (HAProxy) listens.
 
 A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.proto`). There are two types:
 
@@ -7,9 +7,9 @@ A front is one port that Ingresses or a Gateway need (`Front` in `routes_v1.prot
   `target_port` at the node's address, and the proxy listens there.
 
 `ports.py` assigns each front its addresses on the node, and may move it to another port, such as 8080 for 80.
-The resulting `PortAssignment` has the (host, port) pairs of each front in `listening`. The first pair is the
-primary one, whose port the node reports to the control plane. `moved` and `unserved` say why a front has
-another port or none.
+The resulting `PortAssignment` has three dictionaries, each keyed by the front's name. `listening` has the
+(host, port) pairs. The first pair is the primary one, whose port the node reports to the control plane.
+`moved` and `unserved` say why a front has another port or none.
 
 This module decides when to repeat that assignment. It also opens the ports in the firewall and records
 Events. The proxy outlives a restart of the agent (the node's daemon, which runs this code), so the assignment
@@ -126,7 +126,7 @@ class ListeningPorts:
         self.confirm(PortAssignment())
 
     def close(self) -> None:
-        """Lets another node on this machine take over the ports on 127.0.0.1 and ::1."""
+        """Releases this node's locks on the ports of 127.0.0.1 and ::1, so that another node can use them."""
         self._ports.close()
 
     def _store(self, assignment: PortAssignment) -> None:
@@ -165,7 +165,7 @@ def listeners(fronts: Mapping[str, routes.Front], assignment: PortAssignment) ->
 
 
 def _read_state_file(state_file: Path) -> PortAssignment:
-    # A power cut may have damaged the file. No proxy runs then, and the ports are chosen again.
+    # A power cut may have damaged the file. No proxy survives a power cut, so an empty assignment is right.
     with contextlib.suppress(OSError, ValueError, TypeError, KeyError, AttributeError):
         stored = json.loads(state_file.read_text())
         listening = {

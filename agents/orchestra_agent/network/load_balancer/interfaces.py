@@ -30,7 +30,8 @@ class Interfaces:
             links = {link.ifindex: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
         # A route has a destination (`to`), a gateway (`via`) and an interface index (`link`). The route of a
-        # directly connected network has no gateway. Default routes and Orchestra's own routes do not count.
+        # directly connected network has no gateway. Default routes do not count, and neither do those that
+        # Orchestra's node agent has added, which are marked with ORCHESTRA_PROTOCOL.
         networks = tuple(
             (route.to, links[route.link])
             for route in sorted(routes, key=lambda route: (-route.to.prefixlen, route.metric))

@@ -46,18 +46,19 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     title = f'persistentvolumeclaim "{name}"'
     if claim is None:
         raise VolumeFailure(f"{title} not found")
-    # The claim's name is the one generated for an ephemeral volume of the pod, but the pod does not own it.
+    # A generic ephemeral volume uses the claim named POD-VOLUME, but only if the pod owns that claim.
     if volumes.is_foreign_ephemeral_claim(claim, pod):
         raise VolumeFailure(f"{title} was not created for this pod")
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
-    # After the cluster is restored from a backup, the master's PersistentVolume object may be older than the
-    # one that this node has saved.
+    # After the cluster is restored from a backup, the master may send an older version of the
+    # PersistentVolume object than this node has already received.
     if catalog.is_outdated(volume.metadata.name):
         raise VolumeFailure(OUTDATED_MESSAGE)
-    # A volume is "held" while it is being erased or, for example, while its data moves to another node.
-    # `why_erased` is not "" if the master still lists the volume although this node has erased its data.
+    # `why_held` gives a reason while the volume's data is, for example, being erased or moved to
+    # another node. `why_erased` gives one if this node has already erased the data, but the volume exists
+    # again because the cluster was restored from a backup.
     if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
     # An "unlisted" user is a pod that was deleted from the API, but whose processes may still be running.

@@ -22,7 +22,7 @@ HANDSHAKE: Final = 0x16
 _ALERT: Final = 0x15
 _RECORD_BYTES_MAX: Final = 1 << 14
 # Data passes through OpenSSL in chunks of this size, because a MemoryBIO keeps its memory once it has grown.
-# The second size applies with `use_small_buffers`.
+# _SMALL_CHUNK_BYTES applies instead with `use_small_buffers`.
 _CHUNK_BYTES: Final = 1 << 16
 _SMALL_CHUNK_BYTES: Final = 1 << 12
 # The most that a peer may send during the handshake. OpenSSL accepts certificate chains of up to 100 KiB.
@@ -42,8 +42,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     server_name: on a client, the name or address that the server's certificate must be valid for. None on a
         server.
     on_handshake_done: called once, with "" on success, or with the reason why the handshake has failed.
-    check: receives the server's certificate and the trusted CA certificate at the end of its chain, both as
-        DER, and returns a reason to reject the server, or "".
+    check: on a client, an extra check of the server. It receives the server's certificate and the trusted CA
+        certificate at the end of its chain, both as DER, and returns a reason to reject the server, or "".
     make_http1: creates the protocol object to use instead of `protocol` if ALPN has not selected HTTP/2.
     use_small_buffers: processes data in small chunks, which takes more time but less memory.
     """
@@ -71,7 +71,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._tls = context.wrap_bio(self._incoming, self._outgoing, self._server_side, server_name)
         # The socket's transport.
         self._raw: Any = None
-        # The bytes received during the handshake, and those counted toward _CONTROL_OUTPUT_BYTES_MAX.
+        # The running totals that _HANDSHAKE_BYTES_MAX and _CONTROL_OUTPUT_BYTES_MAX limit.
         self._handshake_bytes = self._control_output_bytes = 0
         # Whether `protocol.connection_made` has been called.
         self._is_connected = False

@@ -68,6 +68,7 @@ def record_events(
             "Warning" if is_warning else "Normal",
             event.reason,
             message,
+            # The host of the Event's source.
             host=node,
             times=times,
             field_path=involved.fieldPath[:_FIELD_PATH_CHARS_MAX],

@@ -1,10 +1,10 @@
 """The taint eviction controller: deletes the pods of nodes that are lost, tainted or shutting down.
 
 A node is *lost* while its agent (the node daemon, like the kubelet) is disconnected. When many nodes are lost
-together, updating the status of all their pods would take too long. Orchestra then puts these nodes into an
-in-memory set, `CutOffNodes`, and the EndpointSlice controller treats all pods of such a *cut off* node as not
-ready. For a cut off node, this controller records one Event instead of one for each evicted pod. It also sets
-Ready to False on those of the node's pods that it does not delete.
+together, Services cannot wait until the status of each of their pods is updated. Orchestra then puts these
+nodes into an in-memory set, `CutOffNodes`, and the EndpointSlice controller at once treats all pods of such a
+*cut off* node as not ready. This controller later sets Ready to False on those of the pods that it does not
+delete. For a cut off node, it records one Event instead of one for each evicted pod.
 
 The node lifecycle controller (`lifecycle`) creates this reconciler, and queues the nodes. It also computes
 each node's `NodePlan`: the pods to `evict` now, the pods to mark as `unready`, and the node's new Ready
@@ -61,6 +61,7 @@ class EvictionsReconciler:
         plan: Callable[[str], tuple[NodeObserved, NodePlan] | None],
     ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(retry_limit_ms=1000, rng=context.rng)
+        # The controller's workers start once these informers are synced.
         self.informers = (context.informers.of(NODE), context.informers.of(POD))
         self._objects = context.objects
         self._clock = context.clock
@@ -88,7 +89,8 @@ class EvictionsReconciler:
         kept_uids: set[str] = set()
         if plan.evict and observed.agent is AgentState.LOST:
             # An admission webhook that intercepts the creation of its own pods rejects them while it is down.
-            # So keep its last pods: they could never be replaced, but they run again if their node returns.
+            # So if none of its pods is ready, keep them: they could never be replaced, but they run again if
+            # their node returns. Pods on cut off nodes count as not ready.
             kept_uids = await irreplaceable_pod_uids(
                 self._objects, [each.pod for each in plan.evict], self._cut_off
             )

@@ -152,13 +152,14 @@ class BinderReconciler:
             # the claim was deleted.
             for informer in (caches.pods, caches.volumes):
                 await informer.wait_revision(int(claim.metadata.resourceVersion))
+        # `volume_of` returns the cached volume only if it and the claim refer to each other.
         named = caches.volume_of(claim)
         if name and named is None:
             named = await self._read_from_store(PERSISTENT_VOLUME, "", name)
         pods = caches.pods_using(claim_key(claim))
         users = [pod for pod in pods if _claims_in_use(pod)]
         # The scheduler puts its chosen node into the claim's annotation SELECTED_NODE. A pod that was created
-        # with a nodeName bypasses the scheduler, so the pods are looked at first.
+        # with a nodeName bypasses the scheduler, so the node of a pod that uses the claim takes precedence.
         node = users[0].spec.nodeName if users else claim.metadata.annotations.get(volumes.SELECTED_NODE, "")
         observed = ClaimObserved(
             named_volume=named,
@@ -175,7 +176,7 @@ class BinderReconciler:
         return plan_claim(claim, observed)
 
     async def _plan_volume(self, volume: storage.PersistentVolume) -> BinderStep:
-        # Orchestra can copy a volume's directory to further nodes. `holders` names all nodes that store it.
+        # `holders` names the nodes that have the volume's directory or a copy of it.
         nodes = [node for node in volumes.holders(volume) if self._nodes.get("", node) is not None]
         return plan_volume(volume, await self._claim_of(volume.spec.claimRef), nodes, self._clock.wall_ns())
 

@@ -18,9 +18,9 @@ from typing import Final
 
 from orchestra.base.records import dataclass
 
-# This computer caches at most this many archives of each kind: Orchestra's code, its libraries, and Python
-# interpreters. That is more than the number of platforms among one cluster's hosts, so no archive is evicted
-# while it is needed.
+# The modules that build archives cache them on this computer: at most this many each of Orchestra's code, of
+# its libraries, and of Python interpreters. That is more than the number of platforms among one cluster's
+# hosts, so no archive is evicted while it is needed.
 CACHED_ARCHIVES_MAX: Final = 16
 # The modification time of every packed file, in Unix seconds. It is also written into each .pyc header, since
 # Python ignores a .pyc file whose header has another time than the source file. The value is 1 so that no

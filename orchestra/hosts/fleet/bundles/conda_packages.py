@@ -63,7 +63,7 @@ def relocated(content: bytes, placeholder: bytes, prefix: bytes, *, is_binary: b
 
 
 def _placeholders(package: Path) -> dict[str, tuple[str, bool]]:
-    """Returns, by path, each file's placeholder and whether the file is a binary, if it has a placeholder."""
+    """Returns {path: (placeholder, whether the file is a binary)} for the files that have a placeholder."""
     wanted = ("info/paths.json", "info/has_prefix")
     entries = _entries(package, part="info-", is_wanted=lambda name: name in wanted)
     metadata = {entry.name: data for entry, data in entries}

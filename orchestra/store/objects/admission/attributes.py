@@ -45,8 +45,8 @@ Convert = Callable[[Sequence[ApiObject], Resource], Awaitable[Sequence[ApiObject
 CONNECT: Final = "CONNECT"
 
 
-async def _already_current() -> None:
-    """The default for `Attributes.check_preconditions`, which checks nothing."""
+async def _check_nothing() -> None:
+    """The default for `Attributes.check_preconditions`."""
 
 
 class ObjectType(NamedTuple):
@@ -78,8 +78,8 @@ class Attributes:
     convert: Convert
     # Reads and caches the other objects that a review needs, such as the request's Namespace.
     lookups: LookupCache
-    # The write request that is being reviewed. `lookups` records in it the revision of each object that it
-    # returns, and the write commits only if those objects are unchanged.
+    # The state of the write that is being reviewed. `lookups` adds a precondition to it for each object that
+    # it returns, so that the write commits only if those objects are unchanged.
     lookup_request: LookupRequest
     # The new and the old object, as protobuf messages of the type `form.stored`, or else `subresource_type`.
     # For a CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only updates and deletes have `old`.
@@ -99,7 +99,7 @@ class Attributes:
     set_object: Callable[[Any], None] = field(init=False)
     # Checks that `snapshot` and the objects from `lookups`, which come from caches, are current. Otherwise it
     # raises an exception that restarts the write. It is awaited before any webhook is called.
-    check_preconditions: Callable[[], Awaitable[None]] = _already_current
+    check_preconditions: Callable[[], Awaitable[None]] = _check_nothing
     # Two caches, keyed by (form, whether it is the old object). Each value is (input, result): an object and
     # its JSON, or JSON and its bytes. A result is reused only for the identical input.
     _documents: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
@@ -189,6 +189,7 @@ class Attributes:
             body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
             # As in Go, unknown fields are ignored, and a null in a list becomes the zero value.
             decoded = decode(type(self.obj), body, strict=False, null_items=True)
+        # `decoded` has the protobuf `message`, and the `problems` of any fields that could not be decoded.
         if decoded.problems:
             raise BadRequest(str(decoded.problems[0].violation()))
         obj = decoded.message

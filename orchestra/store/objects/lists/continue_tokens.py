@@ -77,7 +77,7 @@ def revision_in(token: str) -> int:
 
 
 def _fields(token: str) -> tuple[object, bytes, int, int]:
-    """Returns a token's `prefix`, its `start` without that, `revision` and `began`. Raises: BadRequest."""
+    """Returns the fields of a token's ListPosition, with `start` relative to `prefix`. Raises: BadRequest."""
     try:
         fields = json.loads(base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True))
         version = fields["v"]

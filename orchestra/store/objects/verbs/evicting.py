@@ -29,7 +29,7 @@ from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.reservations import (
     NO_RESERVATIONS,
     ReservationSet,
-    rewrite_reservation,
+    object_update_reservation,
     unchanged_since_read,
 )
 from orchestra.store.objects.verbs.deleting import is_dry_run
@@ -151,7 +151,8 @@ class Evictor:
         updated.status.CopyFrom(budgets.status_of(budget, [*others, leaving], lookup, now_ns, custom))
         staying = [each for each in others if budgets.is_healthy(each)][: updated.status.desiredHealthy]
         return ReservationSet(
-            [rewrite_reservation(updated)], preconditions=[unchanged_since_read(each) for each in staying]
+            [object_update_reservation(updated)],
+            preconditions=[unchanged_since_read(each) for each in staying],
         )
 
     async def _controllers(self, pods: Sequence[core.Pod]) -> budgets.Lookup:

@@ -15,6 +15,7 @@ from orchestra_agent.runtime.spawner.filesystem.overlay import make_like_host
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
 
+# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Self
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
 class PodRootfs(Serializable):
     """A tmpfs of one pod at `path`, with these directories:
 
-    names/   the pod's own /etc/hosts and similar files. A container without an image has this directory as a
-             lower layer of its overlayfs. A container with an image has a mount for each file.
+    names/   the pod's files about host names, such as /etc/hosts. A container without an image has this
+             directory as a lower layer of its overlayfs. A container with an image has a mount for each file.
     shm/     the pod's /dev/shm.
     layers/  its containers' writable layers, if overlayfs cannot use the disk's file system for them.
     """
@@ -77,7 +78,8 @@ class PodRootfs(Serializable):
     def files_of_images(self) -> dict[str, str]:
         """Returns the mounts for a container with an image, as {path in the container: path on the node}.
 
-        A pod without its own network namespace gets copies of the node's host name and /etc/hosts.
+        A pod without its own network namespace (with hostNetwork, for example) gets copies of the node's host
+        name and /etc/hosts, unless `files` has them.
         Raises: OSError.
         """
         sources = {path: f"{self.path}/names{path}" for path in self.files}

@@ -94,7 +94,7 @@ def status_with_counts(
         "availableReplicas": available,
         "unavailableReplicas": max(0, sum(draft.size for draft in drafts) - available),
     }
-    # A count of 0 is left unset.
+    # These fields are left unset if they are 0, whereas terminatingReplicas is always set.
     for field, value in values.items():
         if value:
             setattr(status, field, value)
@@ -151,7 +151,10 @@ def has_progressed(before: apps.DeploymentStatus, after: apps.DeploymentStatus) 
 
 
 def deadline_ns(deployment: apps.Deployment, status: apps.DeploymentStatus) -> int | None:
-    """Returns the wall time of the progress deadline; None if the rollout is complete, failed or paused."""
+    """Returns the wall time of the progress deadline.
+
+    Returns None if the rollout has no deadline, or is complete, timed out or paused.
+    """
     progressing = condition(status, PROGRESSING)
     if not has_deadline(deployment) or progressing is None:
         return None

@@ -24,7 +24,7 @@ from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Request, run_pure_for_kind
 from orchestra.store.objects.admission.lookups import LookupPlugin
 from orchestra.store.objects.lists.lister import Filter, ObjectLister
-from orchestra.store.objects.reservations import Reservation, ReservationSet, rewrite_reservation
+from orchestra.store.objects.reservations import Reservation, ReservationSet, object_update_reservation
 
 # How many namespaces are remembered as having a quota.
 QUOTA_NAMESPACES_MAX: Final = 4096
@@ -171,7 +171,7 @@ class Quotas:
             _forbid(request, quotas.why_exceeded(quota, used, growth))
         charged = quotas.with_usage(quota, used | {name: used[name] + growth[name] for name in growth})
         # The reservation makes the write's transaction overwrite the stored quota with `charged`.
-        return rewrite_reservation(charged)
+        return object_update_reservation(charged)
 
 
 @lru_cache(256)
