@@ -5,8 +5,8 @@ interrupt every Service. So the node keeps a Service's "old" EndpointSlices, tho
 restore, until the master (the control plane) sends a ready endpoint for it. The pods behind the old slices
 keep running. The node agent's `updates.py`, which applies the master's messages, calls this module.
 
-The "catalog" is the node's cache of Services and EndpointSlices. A `ServiceKey` is a (namespace, name) pair.
-Despite its name, this file also uses it to identify EndpointSlices.
+The "catalog" (`ServiceCatalog`) is the node's cache of Services and EndpointSlices. A `ServiceKey` is a
+(namespace, name) pair. Despite its name, this file also uses it to identify EndpointSlices.
 """
 
 import asyncio
@@ -23,8 +23,9 @@ from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
-# The steps of a grace period, in seconds after the restore. Pods that have PersistentVolumeClaims start late:
-# Orchestra moves volumes between nodes, so the backup may name a node that no longer has the newest data.
+# The steps of a grace period, in seconds after the restore. Pods that have PersistentVolumeClaims start late,
+# because Orchestra may have moved a volume to another node since the backup. In the meantime, the nodes can
+# report to the master where the data is now.
 _START_DEFERRED_PODS_S: Final = 10.0
 _DROP_OLD_ENDPOINTS_S: Final = 40.0
 _STOP_OLD_PODS_S: Final = 45.0
@@ -130,10 +131,11 @@ class RestoreGracePeriod:
         # A pod that is "fenced" must never run on two nodes at once. StatefulSet pods are fenced by default.
         must_be_unique = is_fenced(pod) or bool(claim_names(pod))
         used_volumes = self._volumes.used_by(uid)
-        # `last_known` has the PersistentVolumes whose data is or was on this node's disk, by name.
+        # Both have names of PersistentVolumes: `used_volumes` those that the pod may have open, and
+        # `last_known` those whose data is on this node's disk, or was until recently.
         has_local_data = not used_volumes.isdisjoint(self._volumes.last_known)
         # A pod that must be unique has to stop, because the master may start a replacement on another node.
-        # That cannot happen if the pod's data is on this node.
+        # A pod with local data is exempt, because its replacement has to run where the data is.
         may_stay = not has_host_ports and (has_local_data or not must_be_unique)
         is_serving = not self._serving.isdisjoint((uid, *addresses))
         if may_stay and is_serving and self._seconds_since_restore() < _STOP_OLD_PODS_S:

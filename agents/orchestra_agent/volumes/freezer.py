@@ -30,7 +30,7 @@ _CONTAINER_CGROUP: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 def freezer_file_of(pid: int) -> str:
     """Returns the freezer file of a process's container, or "" if it has none that we may write."""
     # The path of the process's cgroup, by controller.
-    groups = cgroupfs.groups_of(f"/proc/{pid}")
+    groups = cgroupfs.cgroup_paths(f"/proc/{pid}")
     # A mount may show only a subtree of the cgroup hierarchy. `mount_root` is the path of that subtree.
     for controller, mount_point, mount_root in cgroupfs.mounts("/proc/self"):
         # The controller "" is the unified hierarchy of cgroup v2.

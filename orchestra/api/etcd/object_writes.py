@@ -4,8 +4,9 @@ Orchestra embeds its own key-value store in place of etcd, and can serve etcd's 
 API's KV service, calls this module. A cluster-admin writes directly to the store. For any other caller, the
 write becomes a create, update or delete of the Kubernetes API, so that it passes validation and admission.
 
-`right_to(verb, key)` parses a key into RBAC attributes: the resource, the namespace and the name that the key
-stands for. `BY_PLURAL` has the built-in kinds by their resource names, such as "pods".
+`right_to(verb, key)` returns the RBAC permission that an access to a key needs. This module uses only its
+resource, namespace and name, which identify the object. `BY_PLURAL` maps a resource, such as "pods", to its
+built-in kind.
 """
 
 from google.protobuf.message import DecodeError

@@ -19,8 +19,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectEvent
 
-# The tags of fields. A tag has one byte for all field numbers below 16.
-# Field 1, length-delimited: ListResponse.items, WatchResponse.events, and the `object` of write responses.
+# Field 1, length-delimited: ListResponse.items, WatchResponse.events, {Apply,Delete}Response.object.
 _FIELD_1_TAG: Final = b"\x0a"
 # Field 2, length-delimited: ListResponse.metadata, WatchEvent.object, WatchResponse.resource_version.
 _FIELD_2_TAG: Final = b"\x12"

@@ -20,7 +20,7 @@ _ANY_POLICY: Final = b"\x55\x1d\x20\x00"
 
 
 class Untrusted(OrchestraError):
-    """A server's certificate is refused. The message is Go's."""
+    """A server's certificate fails verification. The message is the one that Go would give."""
 
 
 def check_name(tag: int, name: str | IpAddress, permitted: Subtrees, excluded: Subtrees) -> None:
@@ -99,27 +99,27 @@ def has_valid_policies(chain: Sequence[Certificate]) -> bool:
     # `inhibit_any_policy`.
     until_required = until_no_mapping = until_no_any = len(path) + 1
     for certificate in path:
-        own = certificate.extensions
+        extensions = certificate.extensions
         is_leaf = certificate is chain[0]
         is_self_issued = certificate.issuer == certificate.subject and not is_leaf
-        if valid is not None and own.policies:
-            valid = _next_policies(valid, own.policies, allows_any=until_no_any > 0 or is_self_issued)
+        if valid is not None and extensions.policies:
+            valid = _next_policies(valid, extensions.policies, allows_any=until_no_any > 0 or is_self_issued)
         else:
             valid = None
         if is_leaf:
-            until_required = 0 if own.require_explicit_policy == 0 else until_required - 1
+            until_required = 0 if extensions.require_explicit_policy == 0 else until_required - 1
             break
         if valid is not None and until_no_mapping > 0:
-            if any(_ANY_POLICY in mapping for mapping in own.policy_mappings):
+            if any(_ANY_POLICY in mapping for mapping in extensions.policy_mappings):
                 return False
-            _map_policies(valid, own.policy_mappings)
+            _map_policies(valid, extensions.policy_mappings)
         elif valid is not None:
-            for issuers_policy, _ in own.policy_mappings:
+            for issuers_policy, _ in extensions.policy_mappings:
                 valid.pop(issuers_policy, None)
         step = 0 if is_self_issued else 1
-        until_required = _tightened(until_required - step, own.require_explicit_policy)
-        until_no_mapping = _tightened(until_no_mapping - step, own.inhibit_policy_mapping)
-        until_no_any = _tightened(until_no_any - step, own.inhibit_any_policy)
+        until_required = _tightened(until_required - step, extensions.require_explicit_policy)
+        until_no_mapping = _tightened(until_no_mapping - step, extensions.inhibit_policy_mapping)
+        until_no_any = _tightened(until_no_any - step, extensions.inhibit_any_policy)
     return until_required > 0 or bool(valid)
 
 

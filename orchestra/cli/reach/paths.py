@@ -1,7 +1,7 @@
 """Lists the possible connections between a source and a destination, for `orchestra can-reach`.
 
 That command tells whether the NetworkPolicies ("policies") allow a connection. An "end" (`TrafficEndpoint`)
-is a source or a destination, and `end.node` is the name of its node. Its `Role` is one of these:
+is a source or a destination. `end.node` is the name of its node, and `end.role` is one of these:
 
     POD         a pod
     PROXY, DNS  the Ingress proxy and the DNS server that Orchestra runs on each node
@@ -62,8 +62,8 @@ class PathFinder:
 
     def __init__(self, nodes: Mapping[str, core.Node], policies: Sequence[networking.NetworkPolicy]) -> None:
         self._nodes = nodes
-        # The end of each node's DNS server, by node name. Its addresses are the node's gateway addresses.
-        self._gateways = {
+        # The end of each node's DNS server, by node name. It listens on the node's gateway addresses.
+        self._dns_servers = {
             end.node: end
             for node in nodes.values()
             for end in proxy_and_dns_endpoints(node)
@@ -109,7 +109,7 @@ class PathFinder:
             pairs = list(product(source_group[:2], target_group[:2]))
             source, target = next((pair for pair in pairs if pair[0] != pair[1].end), pairs[0])
             if target.end == DNS_ENDPOINT:
-                target = replace(target, end=self._gateways.get(source.node, DNS_ENDPOINT))
+                target = replace(target, end=self._dns_servers.get(source.node, DNS_ENDPOINT))
             for each in _versions(source, target, version):
                 sent = PolicyConnection(source, target.end, target.protocol, target.port, each)
                 for leaving, seen_source in self._translations(sent, target):
@@ -159,7 +159,7 @@ class PathFinder:
             # An external client. A Service may also receive it at another node, which replaces its address.
             yield sent, source
             if target.service is not None and not is_local:
-                others = [self._gateway(name) for name in self._gateways if name != pod.node]
+                others = [self._gateway(name) for name in self._dns_servers if name != pod.node]
                 yield from ((sent, group[0]) for group in _group_by(others, self._equivalence_key))
 
     def _sources_seen_from_node(
@@ -173,8 +173,8 @@ class PathFinder:
         if source.node == pod.node or node is None:
             yield source
         elif any(ip_address(each).is_loopback for each in source.addresses):
-            # A node has a loopback address if `orchestra up` runs all nodes on one machine. The client is
-            # then on the pod's machine, and the pod sees the gateway of its own node as the source.
+            # A Node's InternalIP is a loopback address if `orchestra up` runs all nodes on one machine. The
+            # client is then on the pod's machine, and the pod sees the gateway of its own node as the source.
             yield self._gateway(pod.node)
         else:
             # Orchestra gives each Node a POD_NETWORK condition, whose reason says how it reaches other nodes'
@@ -188,8 +188,8 @@ class PathFinder:
                 yield self._gateway(source.node)
 
     def _gateway(self, node: str) -> TrafficEndpoint:
-        """Returns an end that is named after the node, and has the node's gateway addresses."""
-        addresses = self._gateways.get(node, DNS_ENDPOINT).addresses
+        """Returns an end for the node itself, with its gateway addresses in place of its InternalIPs."""
+        addresses = self._dns_servers.get(node, DNS_ENDPOINT).addresses
         return TrafficEndpoint(Role.NODE, name=node, node=node, addresses=addresses)
 
 

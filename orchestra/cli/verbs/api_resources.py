@@ -34,7 +34,7 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
         session.warn(f"Warning: custom kinds are left out: {error}")
         return ()
     if aggregated := await aggregated_versions(session):
-        # Unlike `warn`, `hint` prints nothing with --quiet.
+        # `hint` prints nothing with --quiet.
         session.hint(f"Warning: {use_kubectl_hint(aggregated)}")
     return custom_kinds
 
@@ -42,9 +42,9 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
 def _select_resources(session: Session, custom_kinds: Sequence[Kind]) -> list[Resource | Kind]:
     """Returns the built-in and custom resources that match the flags, in the order of --sort-by."""
     options = session.options
-    # Like kubectl, list a kind only once in each API group. `stored` is the kind in its storage version, and
-    # `is_view` is true for its other API versions. So HorizontalPodAutoscalers are listed only in
-    # autoscaling/v2, but Events both in v1 and in events.k8s.io/v1.
+    # Like kubectl, list a kind only once in each API group. `resource.stored` is the kind in its storage
+    # version, and `is_view` means that the resource serves it in another version. So HorizontalPodAutoscalers
+    # are listed only in autoscaling/v2, but Events both in v1 and in events.k8s.io/v1.
     built_in_resources: list[Resource | Kind] = [
         resource for resource in built_in() if not resource.is_view or resource.group != resource.stored.group
     ]

@@ -73,7 +73,7 @@ def print_contents(session: Session, file: Path) -> Contents:
         objects = _pluralize(sum(object_counts.values()), "object")
         session.print_line(f"It holds {kinds} with {objects}")
     # `count.known` is how many items the cluster had, and `count.held` how many of them are in the backup.
-    # The advice says how to get such items into a backup. --backup-* are flags for scheduled backups.
+    # `advice` says how to save such items. The --backup-* flags in it configure scheduled backups.
     for noun, count, advice in (
         ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
         ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),

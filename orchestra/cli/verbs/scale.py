@@ -1,7 +1,7 @@
 """Implements `orchestra scale`, which sets the replicas through the `scale` subresource, like kubectl's.
 
 It works on built-in workloads, and on custom objects whose CRD has that subresource. `ChangePrinter` prints
-the result for each object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
+the result for each object. Its `is_client_dry_run` and `is_server_dry_run` reflect the flag --dry-run.
 `target_of` returns an object's kind, namespace and name. A `Session` is one run of a command: its arguments,
 its flags' values (`options`), the names of the flags that the user typed (`given_flags`), and its API client.
 """

@@ -12,7 +12,7 @@ from orchestra.objects.kinds import Kind
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes
 
-# The permission to list the masters, which are the members of the Raft group.
+# The permission to list the masters. In RBAC rules, their resource is called "members".
 MEMBERS: Final = Attributes("list", ORCHESTRA_API_GROUP, "members")
 
 
@@ -49,6 +49,6 @@ class CallerPermissions:
 
     @property
     def hidden(self) -> list[str]:
-        """The resources for which every check was denied. A response names them, to say what it omits."""
+        """The resources for which every check was denied. Insight tells the caller that it left them out."""
         granted = {attributes.resource for attributes, answer in self._answers.items() if answer}
         return sorted({attributes.resource for attributes in self._answers} - granted)

@@ -7,8 +7,8 @@ the provider is asked to remove its machine, and REMOVED once that has succeeded
 
 The *provider* is a program that creates and deletes machines. The cluster's administrator supplies it, and
 messages call it "the program". A *shape* is a kind of node that it offers, like a node group of the
-cluster-autoscaler. `plan.fill_plan` runs this module after `scale_up.py`, which has put the number of nodes
-to order for each shape into the plan's `add`.
+cluster-autoscaler. `scale_up.py` runs before this module, and puts the number of nodes to order for each
+shape into the plan's `add`.
 
 Source of the annotations, and of the pods that prevent a node's removal: the cluster-autoscaler's FAQ.
 """
@@ -50,7 +50,7 @@ class ScaleDownPlanner:
 
     `cluster` is the observed state. Its `owners` are the workloads that control pods, by uid, and its
     `unneeded` has the nodes that the last plan found unneeded. Its `timeout_seconds` is how long a drain, or
-    the provider's removal of a machine, may take.
+    the provider's removal of a machine, may take, and its `now` is the Unix time in seconds.
 
     The decisions go into `plan`: `stages` has each node's new stage with the reason, `evict` the pods to
     evict, `drained` the nodes that the provider may now remove, and `delete` the Node objects to delete.
@@ -105,7 +105,8 @@ class ScaleDownPlanner:
                 first.append(name)
             else:
                 others.append(name)
-        # `others` is split into `rounds` batches. `plan_number` counts the plans, so each takes the next one.
+        # Successive plans examine successive batches of `others`, and `plan_number` counts the plans.
+        # `rounds`, the number of batches, tells the controller how many plans it takes to examine all nodes.
         self._plan.rounds = max(1, math.ceil(len(others) / CANDIDATES_MAX))
         start = self._cluster.plan_number % self._plan.rounds * CANDIDATES_MAX
         # Empty nodes come first. Within both groups, the last plan's unneeded nodes come first, so that the
@@ -173,7 +174,7 @@ class ScaleDownPlanner:
         if pods:
             self._is_evicting = True
             # This chooses at most one healthy pod of each workload at a time.
-            evictions, _reasons_to_wait = choose_evictions(workload_of=self._workload, pods=pods)
+            evictions, _why_others_wait = choose_evictions(workload_of=self._workload, pods=pods)
             self._plan.evict += evictions
         elif age_seconds >= SETTLE_SECONDS and not self._cluster.record(shape).is_backing_off(
             self._cluster.now
@@ -253,6 +254,7 @@ class ScaleDownPlanner:
             return f'has the annotation {SAFE_TO_EVICT}: "false"'
         workload = self._cluster.owners.get(owner.uid) if owner else None
         if workload is not None and workload.spec.template.spec.nodeName:
+            # The pod template sets nodeName, so a replacement would run on the same node.
             return "names its node"
         if safe_to_evict == "true":
             return ""

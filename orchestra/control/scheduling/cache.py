@@ -45,9 +45,9 @@ class SchedulerCache:
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
         # The pending pods, including the unschedulable ones.
         self.queue = SchedulingQueue()
-        # Groups the pods that fit no node by shape, and checks after a change whether a group fits now. That
-        # check ignores volumes, NetworkPolicies and preemption. Only the pods that depend on those are
-        # retried by `queue.retry_unschedulable`, which is called after every change that might help them.
+        # Each pod that fits no node is retried in one of two ways. If volumes, NetworkPolicies or preemption
+        # matter to it, `queue.retry_unschedulable` retries it after every change that might help. The other
+        # pods are grouped here by shape, and `retry_after_changes` checks whether a group fits now.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}
@@ -57,11 +57,11 @@ class SchedulerCache:
         # The uids of the pods whose binding is being written, or has not reached the informer yet.
         self.assumed: set[str] = set()
         # The uids of the pods that cannot be bound yet, and for which the Binder is making other writes: it
-        # evicts their victims, requests their volumes, or reports them as unschedulable.
+        # evicts their victims, selects the node for their claims, or reports them as unschedulable.
         self.preparing: set[str] = set()
-        # By uid, the node on which a pod was in `reserved` when the scheduler began to choose its node again.
-        # The scheduler first removes the pod from that node, and may abort the choice if it takes too long.
-        # The next attempt then finds the node here, and keeps it if the pod still fits there.
+        # By uid, the node that a pod had reserved before the scheduler began to choose its node again. That
+        # attempt releases the reservation, and may be aborted if it takes too long. The next attempt then
+        # finds the old node here, and chooses it again if the pod still fits.
         self.previous_nodes: dict[str, str] = {}
         self._has_node_changed = False
 
@@ -157,7 +157,7 @@ class SchedulerCache:
         return placed is not None and placed.labels == labels_of(pod) and not is_terminating
 
     def _record_failure(self, pod: core.Pod) -> None:
-        """Makes the controller's other pods avoid a failed pod's node for a while, unlike kube-scheduler."""
+        """Makes the pods of a failed pod's workload avoid its node for a while, unlike kube-scheduler."""
         if any(each.reason == EVICTION_API_CAUSE.reason for each in pod.status.conditions):
             # It was evicted through the API, as in a drain. That must not keep pods off the node afterwards.
             return

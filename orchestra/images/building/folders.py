@@ -1,7 +1,8 @@
-"""Chooses the files of a folder that go into an image, for `orchestra push` without a Dockerfile.
+"""Chooses the files of a folder that go into an image, for `orchestra push`.
 
-That command builds an image from the folder, and uploads it. The choice follows .dockerignore and the other
-files in `_DOCKER_IGNORES`. Unless there is a .dockerignore, it follows .gitignore files too.
+That command can build an image directly from a folder, without a Dockerfile, and upload it. Files are left
+out according to .dockerignore and the other files in `_DOCKER_IGNORES`. Unless there is a .dockerignore,
+.gitignore files apply too.
 """
 
 import os
@@ -25,7 +26,7 @@ IGNORED_BY_DEFAULT: Final = re.compile(
 )
 # The files that one of these ignore files excludes for Docker or Podman are excluded here too.
 _DOCKER_IGNORES: Final = (".dockerignore", "Dockerfile.dockerignore", ".containerignore")
-# The patterns of one .gitignore. It returns whether a path is ignored, or None if no pattern matches.
+# A function that matches a path against one .gitignore: True (ignored), False (included) or None (no match).
 _Rules = Callable[[str], bool | None]
 
 
@@ -81,8 +82,8 @@ def entries_of(
             ignored = verdict or bool(ignoring)
             if not ignored and (is_folder or each.is_symlink() or each.is_file()):
                 found.append(FileEntry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
-            # A folder that Docker's ignore files exclude is still visited if each of those files has an
-            # exception such as `!build/app` (`looks_inside`), which could include a path in the folder again.
+            # A folder that Docker's ignore files exclude is still visited if a path in it could be included
+            # again. `looks_inside` is whether an ignore file has a pattern that can do so, like `!build/app`.
             if is_folder and not verdict and all(docker.looks_inside for docker in ignoring):
                 waiting.append((f"{path}/", rules, verdict))
             elif is_folder and any(other.startswith(f"{path}/") for other in wanted):

@@ -1,4 +1,4 @@
-"""How CEL's run-time values are represented in Python, and how they are compared and searched.
+"""How CEL's run-time values are represented in Python, and how equality and the operator `in` work on them.
 
 bool, int, float, str, bytes, None, list and dict represent themselves, so that JSON needs no conversion.
 `bool` and `Uint` are subclasses of `int`, so code that must distinguish them compares `type(value)`.
@@ -64,7 +64,7 @@ NONE: Final = Optional(ABSENT)
 
 
 class Opaque:
-    """The base of the types that Kubernetes' CEL libraries add, such as URL. They have no visible fields."""
+    """The base of the types that Kubernetes' CEL libraries add, such as URL. In CEL they have no fields."""
 
     __slots__ = ()
     type_name: ClassVar[str]
@@ -101,7 +101,7 @@ class ListView(Sequence[Any]):
 
 
 class Lazy(MapView):
-    """The map `variables` of an admission policy. Each variable is computed once, at its first use.
+    """What `variables` stands for in an admission policy: a map that computes each value at its first use.
 
     `functions` maps each variable's name to a function that evaluates its expression. An EvalError from that
     function is cached, and raised at each use of the variable. Other exceptions propagate and are not cached.

@@ -1,10 +1,11 @@
 """The API strategy for Node: its rules for writes, and how it is printed.
 
-A Node is a machine of the cluster. It is registered by its agent, which is Orchestra's counterpart of the
-kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
+A Node is registered with the masters (control plane servers) by its agent, which is Orchestra's counterpart
+of the kubelet. The base class in `strategy.py` documents each attribute and hook of a strategy.
 
-A violation in `errors.lenient` is an error in the Kubernetes REST API, but only a warning in Orchestra's own
-gRPC API. It is for rules that Orchestra 0.4.0 did not check, so that older manifests keep working.
+A violation that is added through `errors.lenient` fails a write through the Kubernetes REST API, but is only
+a warning in Orchestra's own gRPC API. It breaks a rule that Orchestra 0.4.0 did not check, and manifests
+written for that release have to keep working.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -169,7 +170,7 @@ class NodeStrategy(Strategy[core.Node]):
         return RelatedQuery(POD, fields=f"spec.nodeName={obj.metadata.name}")
 
     def describe(self, out: Description, obj: core.Node, related: Sequence[core.Pod]) -> None:
-        """Writes the text of `orchestra describe node` to `out`, which indents a line by its `level`."""
+        """Writes the text of `orchestra describe node` to `out`. `level` is a line's depth of indentation."""
         from orchestra.objects.printers.containers import describe_resources
 
         out.name_and_namespace(obj.metadata)
@@ -312,7 +313,7 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
 def _pod_quantity(pod: core.Pod, name: str, section: RequestsOrLimits) -> Quantity:
     """Returns a pod's effective request or limit for a resource, computed as the scheduler does."""
     spec = pod.spec
-    # An integer: millicores for cpu, and whole units for all other resources.
+    # An integer: millicores for cpu, and whole units (such as bytes) for all other resources.
     amount = pod_amounts(spec, section).get(name, 0)
     # Print it in the same `format` as the pod's own quantities: binary (`Mi`) or decimal (`M`).
     sources = [getattr(each.resources, section) for each in (*spec.containers, *spec.initContainers)]

@@ -41,7 +41,7 @@ class _KeyLog:
             self._blocks.append(sorted(self._keys[-_BLOCK_KEYS:]))
 
     def count(self, after: int, key: bytes, range_end: bytes) -> int:
-        """Counts the keys of a range that were added after a revision."""
+        """Counts the entries whose revision is greater than `after`, and whose key is in a range."""
         start = bisect_right(self._revisions, after)
         # The first block that begins at or after index `start`. The division rounds up.
         first_block = -(-start // _BLOCK_KEYS)

@@ -6,7 +6,7 @@ groups. `enforcer.py` passes these updates to `PolicyCatalog.apply`.
 
 `agent.Order` is the protobuf message for one update from the control plane to a node. Its bytes field
 `object.policy` holds another message, `wire.Piece`, with a policy, a whole group, or some members of a group
-(see policies_v1.proto). If the order's `removed` is set, the node deletes what the piece contains.
+(see policies_v1.proto). If the order's `removed` is set, the node deletes that policy, group or members.
 
 A *target group* is a group whose members have a protocol and a port as well as an address. Egress rules use
 it for named ports, because the same name may stand for a different port number in each destination pod.
@@ -62,7 +62,7 @@ class CompiledRule(NamedTuple):
     named_ports: tuple[PortName, ...]
     # Only for egress: the ids of target groups.
     targets: tuple[str, ...]
-    # The element of `peers` that stands for the rule's ipBlocks, or "" if it has none.
+    # The rule's ipBlocks as address ranges, or "" if it has none. The same string is an element of `peers`.
     ranges: str
 
 
@@ -109,7 +109,7 @@ class PolicyCatalog:
         self._peers: dict[str, set[Peer]] = {}
         # The addresses whose entry in `_peers` may have changed since the last `take_peers`.
         self._changed_addresses: set[str] = set()
-        # Incremented at each change of a policy, but not at a change of a group.
+        # Incremented at each change of a policy, but not of a group. Callers then match their pods again.
         self.version = 0
 
     def __bool__(self) -> bool:
@@ -135,7 +135,8 @@ class PolicyCatalog:
     def take_peers(self, *, everything: bool) -> dict[str, frozenset[Peer]]:
         """Returns the groups (as Peers) that contain each address, and resets the tracking of changes.
 
-        Without `everything`, it returns only the changed addresses, with an empty set for a removed one.
+        Without `everything`, it returns only the addresses whose groups have changed since the last call. An
+        address that is no longer in any group has an empty set.
         """
         changed, self._changed_addresses = self._changed_addresses, set()
         return {

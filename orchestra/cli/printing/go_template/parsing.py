@@ -15,7 +15,7 @@ from orchestra.cli.printing.go_template.tokens import Scanner, TemplateError, To
 
 DEPTH_MAX: Final = 50
 # What `_peek` and `_next` return once the current action has no tokens left.
-_END: Final = Token("", "}}")
+_END: Final = Token(kind="", text="}}")
 _CONSTANTS: Final = {"true": True, "false": False, "nil": None}
 
 
@@ -150,12 +150,13 @@ class Parser:
         check_depth(depth)
         variables = []
         operator = ""
-        # Look ahead for `$a :=`, or in a range for `$a, $b :=`. One of `,`, `:=`, `=` follows each variable.
+        # Look ahead for `$a :=` or `$a =`, and in a range also for `$a, $b :=`. Each variable and the `,` or
+        # operator after it are two tokens.
         has_two_variables = is_range and self._peek().kind == "variable" and self._peek(1).text == ","
         variable_count = 2 if has_two_variables else 1
-        last_variable_at = 2 * (variable_count - 1)
-        is_variable = self._peek(last_variable_at).kind == "variable"
-        if is_variable and self._peek(last_variable_at + 1).text in (":=", "="):
+        last_variable_index = 2 * (variable_count - 1)
+        is_variable = self._peek(last_variable_index).kind == "variable"
+        if is_variable and self._peek(last_variable_index + 1).text in (":=", "="):
             for _ in range(variable_count):
                 variables.append(self._next().text)
                 operator = self._next().text

@@ -26,7 +26,8 @@ _PHASE_ORDER: Mapping[str, int] = {"Pending": 0, "Unknown": 1, "Running": 2}
 class PodActions:
     """The changes to make to the pods of one workload. `workloads.pod_control.PodControl` performs them."""
 
-    # The pods to adopt, the pods to release, and all pods that the workload controls after that.
+    # The pods that gain (`adopt`) or lose (`release`) their ownerReference to the workload, and all pods that
+    # it controls after that (`owned`).
     ownership: OwnershipPlan[core.Pod] = field(
         default_factory=lambda: OwnershipPlan(adopt=(), release=(), owned=())
     )
@@ -145,9 +146,8 @@ def deletion_rank(pod: core.Pod, neighbours: int, available: bool = True) -> tup
     The criteria, in order: not scheduled, pending, not ready, not yet `available`, lower deletion cost, more
     pods of the same workload on its node (`neighbours`), ready for a shorter time, more restarts, newer.
 
-    Source: Kubernetes' ActivePodsWithRanks, which lacks the criterion `available`. A rollout needs it: it
-    scales down on the assumption that pods which have not been ready for minReadySeconds are deleted before
-    available ones.
+    Source: Kubernetes' ActivePodsWithRanks, which lacks the criterion `available`. A rollout scales down on
+    the assumption that pods which have not been ready for minReadySeconds are deleted before available ones.
     """
     since = ready_since_ns(pod)
     ready = is_ready(pod)

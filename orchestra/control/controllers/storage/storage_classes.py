@@ -36,7 +36,7 @@ class StorageClassesReconciler:
         self._objects = context.objects
         self._classes = context.informers.of(STORAGE_CLASS)
         self._classes.subscribe(self._changed)
-        # The controller's workers start once these caches are synced.
+        # `reconcile` is not called until these informers have synced.
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:

@@ -124,7 +124,8 @@ def _validate_label_keys(
     """Checks `field`, which is matchLabelKeys or mismatchLabelKeys.
 
     A user must not put a key in both matchLabelKeys and labelSelector. But when the API server creates a pod,
-    it merges matchLabelKeys into the selector before validation. So only a second occurrence is an error.
+    it merges matchLabelKeys into the selector before validation. So a key is an error only if the selector
+    has it more than once.
     """
     keys = getattr(term, field)
     selector = term.labelSelector

@@ -6,7 +6,8 @@ in Kubernetes, a container may have no image: it then runs a program from its no
 `FieldErrors` collects the errors, like Kubernetes' field.ErrorList. `one_of` checks that a value is among the
 allowed ones, or is "" unless `optional=False`. `check` tests a value's syntax with a function from `names`.
 Both return whether the value is valid. `check_required` also rejects an empty value. `unique` rejects a value
-that is in a set, and adds it. `one_of_if_set` and `require_fields` take a message's path and field names.
+that is already in the given set, and otherwise adds it to the set. `one_of_if_set` is `one_of` for an
+optional protobuf field. `require_fields` checks that none of the named fields is empty.
 
 An error added through `errors.lenient` is about a rule that Orchestra 0.4.0 did not enforce. Such an error
 fails only writes through Kubernetes' REST API. Writes through Orchestra's own gRPC API succeed with a
@@ -14,7 +15,7 @@ warning, so that existing manifests keep working.
 
 For some errors, Kubernetes reports another field path than that of the offending value. Such an error is
 added through `errors.with_kubernetes_path(path, kubernetes_path)`. REST clients then see `kubernetes_path` in
-place of `path`.
+place of `path`, also at the start of a longer path.
 """
 
 from collections.abc import Mapping

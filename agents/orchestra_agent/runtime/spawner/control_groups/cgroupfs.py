@@ -124,7 +124,7 @@ def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
                     yield name, mount.point, mount.root
 
 
-def groups_of(proc: str) -> dict[str, str]:
+def cgroup_paths(proc: str) -> dict[str, str]:
     """Returns a process's cgroups by controller ("" for cgroup v2), or nothing if it has ended.
 
     Each is given as the path within its hierarchy, not as a directory.
@@ -143,12 +143,12 @@ def own_groups(proc: str, *, every: bool = False) -> dict[str, tuple[str, str]]:
 
     With `every`, the result has all v1 controllers, and not only those in CONTROLLERS and DEVICES.
     """
-    paths = groups_of(proc)
+    paths = cgroup_paths(proc)
     groups: dict[str, tuple[str, str]] = {}
-    for name, point, mounted_group in mounts(proc, every=every):
+    for name, point, root in mounts(proc, every=every):
         if name in paths and name not in groups:
             path = paths[name]
-            mounted_root = mounted_group.rstrip("/")
+            mounted_root = root.rstrip("/")
             relative = path.removeprefix(mounted_root) if f"{path}/".startswith(f"{mounted_root}/") else path
             groups[name] = (point, point + relative.rstrip("/"))
     return groups

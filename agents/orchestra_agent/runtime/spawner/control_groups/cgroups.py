@@ -327,7 +327,7 @@ class Cgroups(Serializable):
         controllers, and from then on the container's own cgroup accepts no process.
         """
         if self.version == 2:
-            path = cgroupfs.groups_of(f"/proc/{pid}").get("", "")
+            path = cgroupfs.cgroup_paths(f"/proc/{pid}").get("", "")
             if below := path.partition(f"/{group}/")[2]:
                 return f"{group}/{below}"
         return group

@@ -13,7 +13,8 @@ new pod starts before its old pod is deleted.
 
 When a node's pods fail, or end soon after their creation, the controller waits longer and longer before it
 creates the next one (a back-off). In a node's back-off state, `round` is the number of waits so far, `held`
-is nonzero while the next pod must not be created, and `until_ns` is when the current wait ends.
+is the number of pods that must not be created yet, `until_ns` is when the current wait ends, and `cause`
+tells users why the last pod ended.
 
 A node's plan (`DaemonNodePlan`) has:
 - its actions: whether to `create` a pod, the active pods to `delete` gracefully, the finished pods to
@@ -57,7 +58,7 @@ class DaemonRollout:
 
     def __init__(self, daemon: DaemonSetGeneration, nodes: Iterable[str]) -> None:
         self.daemon = daemon
-        # The number of pods for each hash of a template.
+        # The number of pods for each template hash. The controller keeps the ControllerRevisions of these.
         self.revisions: Counter[str] = Counter()
         self._plans: dict[str, DaemonNodePlan] = {}
         # The nodes whose plans have to be computed again.
@@ -74,8 +75,8 @@ class DaemonRollout:
         self._outdated: OrderedDict[str, core.Pod] = OrderedDict()
         # For nodes whose pods keep failing: the delay of the next replacement.
         self._backoffs: dict[str, backoff.BackoffState] = {}
-        # For nodes in a back-off whose plan is `in_update` or has an `outdated` pod: why the last pod there
-        # ended. The status reports one of these causes.
+        # The `cause` of each node that is in a back-off and whose plan is `in_update` or has an `outdated`
+        # pod. `status` reports one of them.
         self._causes: dict[str, str] = {}
         # The timers as a sorted list of (time, node), and the same times by node.
         self._timers: list[tuple[int, str]] = []
@@ -92,7 +93,7 @@ class DaemonRollout:
     def count_early_end(self, name: str, cause: str, now_ns: int) -> bool:
         """Records that a node's pod was deleted, or reached the phase Succeeded, soon after its creation.
 
-        `cause` tells users why it ended. Returns whether a back-off wait begins.
+        Returns whether a back-off wait begins.
         """
         before = self._backoffs.get(name, backoff.NO_BACKOFF)
         after = backoff.after_early_end(before, desired_replicas=1, cause=cause, now_ns=now_ns)

@@ -1,11 +1,11 @@
 """Decides which pods a ReplicaSet or ReplicationController (the *owner*) creates and deletes.
 
 The controller in `workloads/replica_sets.py` calls these pure functions. The plans of the other workloads
-reuse the helpers for conditions and availability. A pod is *active* if it has neither finished nor been
-deleted. `now_ns` is wall time.
+reuse the helpers for conditions and availability. A pod is *active* if it has not finished and has no
+deletionTimestamp. `now_ns` is wall time.
 
 A function that returns `Steps[T]` is a generator with the result T. It yields wherever its caller may pause
-it to let other tasks run, and `finish` runs it to the end.
+it to let other tasks run. `finish(steps)` runs such a generator without pauses, and returns its result.
 
 Source: Kubernetes' pkg/controller/replicaset (manageReplicas, calculateStatus).
 """
@@ -37,7 +37,7 @@ ReplicasStatus = apps.ReplicaSetStatus | core.ReplicationControllerStatus
 
 # The most pods that one reconcile creates or deletes. The next reconcile does the rest.
 PODS_PER_RECONCILE_MAX = 500
-# Planning may be paused after this many pods, which take a millisecond or two.
+# Planning may be paused after this many pods. Planning for that many takes a millisecond or two.
 PODS_PER_STEP = 100
 
 REPLICA_FAILURE = "ReplicaFailure"
@@ -61,7 +61,7 @@ class UniformPodCounts(NamedTuple):
 
 
 def needs_only_counts(owner: ReplicaSetLike, uniform: UniformPodCounts) -> bool:
-    """Whether the counts suffice for the plan, so that it need not look at single active pods.
+    """Whether the counts suffice for the plan, so that it need not look at each active pod.
 
     That is so if no pod has to be deleted, all still match the owner's selector, and none has to wait for
     minReadySeconds. The caller must also check that the owner has no orphans to adopt.
@@ -113,12 +113,12 @@ class ReplicasPlan:
     actions: PodActions
     # How many missing pods are not created yet because of the back-off.
     held: int
-    # Whether all desired pods exist and are ready.
+    # Whether all desired pods exist and are ready. The controller then writes the status without delay.
     complete: bool
     # The active pods. Empty if the input had `uniform_counts` in their place.
     active: tuple[core.Pod, ...]
     counts: PodCounts
-    # The pods that were deleted but have not finished yet.
+    # The pods that have a deletionTimestamp but have not finished yet.
     terminating: tuple[core.Pod, ...]
     # The wall time at which the next ready pod becomes available.
     requeue_at_ns: int | None
