@@ -27,7 +27,8 @@ async def first_to_succeed(
     end, the attempts that still run are cancelled, and must clean up after themselves. If one of them has
     succeeded nevertheless, its result is passed to `discard`, for example to close the extra connection.
 
-    Raises: the last error if every attempt has failed with a type in `failures`; any other error at once.
+    `failures` are the exception types that count as a failed attempt.
+    Raises: the last error if every attempt has failed; an error of any other type at once.
     """
     waiting = deque(enumerate(attempts))
     running: dict[asyncio.Task[T], int] = {}

@@ -105,10 +105,10 @@ def _is_below_old_path(name: str) -> bool:
 
 
 class Finder:
-    """Finds modules by their old paths. An existing module takes precedence over the table in `modules.py`.
+    """Finds modules by their old paths. A path at which a module still exists is not redirected.
 
-    It must come before Python's own finders. For `old_package.child`, they would find the file in the new
-    package's folder, and load it as a second module, separate from `new_package.child`.
+    This finder must come before Python's own in `sys.meta_path`. For `old_package.child`, they would find the
+    file in the new package's folder, and load it as a second module, separate from `new_package.child`.
     """
 
     def find_spec(

@@ -46,7 +46,7 @@ FieldValidation = Literal["Strict", "Warn", "Ignore"]
 # The same limit on a request's body as in Kubernetes.
 BODY_BYTES_MAX: Final = 3 << 20
 # A body up to this size does not count against the BodyBudget. A body is decoded in a thread if its
-# `estimate_work_bytes` (the size of plain text that takes as long to process) is above this size.
+# `estimate_work_bytes` (its length, or more if it has many small fields) is above this size.
 SMALL_BODY_BYTES: Final = 16 << 10
 # The limits of the BodyBudget: for the bodies of one user, and for those of all users.
 _USER_BYTES_MAX: Final = 48 << 20
@@ -163,8 +163,8 @@ class RestRoute:
     is_stream: bool = False
     # Whether the path may continue after the subresource, as in `pods/NAME/proxy/index.html`.
     allows_path_suffix: bool = False
-    # Returns the actions for which the caller must be authorized, given the action that the request's verb
-    # and path name. If it is None, the caller needs exactly that action.
+    # A function that returns all the actions for which the caller must be authorized. Its argument is the
+    # action given by the request's verb and path. Without such a function, the caller needs only that action.
     required_rights: Callable[["RestCall", Attributes], Sequence[Attributes]] | None = None
 
     @property
@@ -291,7 +291,7 @@ class RestCall:
         """Reads the body, and returns `decode(media_type, body, values_max=...)`.
 
         `values_max` is the kind's limit on the number of JSON values in an object. Large bodies are decoded
-        in a thread, one at a time. Raises: ApiError.
+        in a thread, one at a time in this process. Raises: ApiError.
         """
         body = await self.read_body()
         resource = self.route.resource
@@ -314,8 +314,8 @@ class RestCall:
         """
         type_ = self.route.type
         validation = self.field_validation(options_kind)
-        # Only the type of custom objects has a `custom_list_kind`, such as WidgetList. Their resource is of
-        # the subclass `CustomVersion`, which has their schema.
+        # `custom_list_kind` (such as WidgetList) is empty unless the body is a custom object. In that case
+        # the resource is a `CustomVersion`, a subclass of `Resource` that has the object's schema.
         custom_version = cast("CustomVersion", self.resource) if type_.custom_list_kind else None
         decode = partial(decode_object, type_=type_, custom_version=custom_version)
         obj, field_warnings = await self.decode_body(decode)
@@ -416,8 +416,8 @@ async def _chunks(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
             yield b"".join(steps)
             steps = []
             size = 0
-        # Never pause after the first step, so that a short response is not delayed. Later, wait for the
-        # next event loop iteration if all long responses together have used up their time in this one.
+        # Never pause after the first step, so that a short response is not delayed. Later steps pause if all
+        # long responses together have spent their time budget for the current event loop iteration.
         if number:
             await yield_if_due(for_response=True)
     yield b"".join(steps)

@@ -52,7 +52,7 @@ PATCH_TYPES: Final = {
 }
 # Custom kinds do not support strategic merge patches.
 _CUSTOM_PATCHES: Final = (
-    *(media_type for media_type, word in PATCH_TYPES.items() if word != "strategic"),
+    *(media_type for media_type, patch_type in PATCH_TYPES.items() if patch_type != "strategic"),
     APPLY,
 )
 _STRICT_YAML_ERROR: Final = (
@@ -336,12 +336,12 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     # None on a route that has no stored kind.
     resource = call.route.resource
     # Terraform plans to remove any annotation that its configuration lacks. So the annotations that Orchestra
-    # adds to objects are hidden from it, and are missing from its updates. `hidden` names them, so that the
-    # store keeps them. It is empty for all other clients.
+    # adds to objects are hidden from it, and are missing from its updates. The store must keep them anyway.
+    # `hidden` has their keys if the client is Terraform, and is otherwise empty.
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,
-        # Validate exactly as Kubernetes does.
+        # Validate exactly as Kubernetes does. This is unrelated to `fieldValidation=Strict`.
         strict=True,
         unknown_fields=validation,
         warn=call.warn,

@@ -20,7 +20,7 @@ log = get_logger("demand")
 
 # How much of the end of the program's output is logged.
 _LOGGED_BYTES: Final = 4096
-# How much of its last line is included in the description of a failure, which users see in an Event.
+# How much of the output's last line goes into the description of a failure, which users see in an Event.
 _SHOWN_CHARACTERS: Final = 300
 # The time between SIGTERM and SIGKILL.
 _GRACE_SECONDS: Final = 2.0

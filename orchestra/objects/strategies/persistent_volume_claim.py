@@ -27,7 +27,7 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, storage_bytes, storage_class_name_of
 from orchestra.pb import core, storage
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `kubectl explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "PersistentVolumeClaim": {
         "": "A request for storage, which pods name in their volumes.",
@@ -74,7 +74,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     def prepare_update(
         self, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim, now_ns: int
     ) -> None:
-        """Keeps volumeName and storageClassName if the update omits them. The cluster may have set them.
+        """Keeps volumeName and storageClassName if the update omits them, as the control plane may set them.
 
         A REST update that omits a non-empty value is rejected by `validate_before_defaults` instead.
         """
@@ -88,7 +88,10 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         obj: storage.PersistentVolumeClaim,
         old: storage.PersistentVolumeClaim | None,
     ) -> None:
-        """Checks the object as the client sent it. All violations found here are lenient ones."""
+        """Checks the object as the client sent it.
+
+        The caller passes its `errors.lenient` as `errors`, so these rules reject only REST writes.
+        """
         errors.not_empty_if_set(path="spec", message=obj.spec, field="volumeMode")
         for field in ("volumeName", "storageClassName"):
             if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):

@@ -18,8 +18,8 @@ from orchestra.pb import autoscaling as v1
 from orchestra.pb import autoscaling_v2 as v2
 
 _Json: TypeAlias = dict[str, Any]
-# For each metric source, this maps the name of a field in the annotation to its dotted path in v2. A trailing
-# `!` marks a field that the annotation always has: if it is unset in v2, it is written as "0".
+# For each metric source (such as `pods`), this maps the name of a field in the annotation to its dotted path
+# in v2. A trailing `!` marks a field that the annotation always has: if unset in v2, it is written as "0".
 _FieldPaths: TypeAlias = Mapping[str, Mapping[str, str]]
 
 _RESOURCE_TARGET_PATHS: Final = {
@@ -79,7 +79,7 @@ _STATUS_PATHS: Final[_FieldPaths] = {
 # The fields of the scaling rules for one direction of `spec.behavior`.
 _SCALING_RULE_FIELDS: Final = ("stabilizationWindowSeconds", "selectPolicy", "policies", "tolerance")
 # The annotation keys for the metrics other than CPU, the current metrics, the conditions and the behavior.
-# The list's other two keys, for the scale-down and scale-up tolerance, are only removed by `to_stored`.
+# The tuple has two more keys, for the scaling tolerances. `to_stored` drops those annotations unread.
 _METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR = ROUND_TRIP_ANNOTATIONS[:4]
 _COMMON_STATUS_FIELDS: Final = ("observedGeneration", "lastScaleTime", "currentReplicas", "desiredReplicas")
 
@@ -101,8 +101,10 @@ class AutoscalersView(View[v2.HorizontalPodAutoscaler, v1.HorizontalPodAutoscale
             if metric.resource.name == "cpu" and metric.resource.current.HasField("averageUtilization"):
                 converted.status.currentCPUUtilizationPercentage = metric.resource.current.averageUtilization
         annotation_values = {
-            _METRICS: [_flat(to_json(each), _SPEC_PATHS) for each in spec.metrics if not _is_cpu(each)],
-            _CURRENT: [_flat(to_json(each), _STATUS_PATHS) for each in status.currentMetrics],
+            _METRICS: [
+                _flatten_metric(to_json(each), _SPEC_PATHS) for each in spec.metrics if not _is_cpu(each)
+            ],
+            _CURRENT: [_flatten_metric(to_json(each), _STATUS_PATHS) for each in status.currentMetrics],
             _CONDITIONS: [to_json(each) for each in status.conditions],
             _BEHAVIOR: _behavior_annotation(spec.behavior) if spec.HasField("behavior") else None,
         }
@@ -170,7 +172,7 @@ def _is_cpu(metric: v2.MetricSpec) -> bool:
     )
 
 
-def _flat(metric: _Json, paths_by_source: _FieldPaths) -> _Json:
+def _flatten_metric(metric: _Json, paths_by_source: _FieldPaths) -> _Json:
     """Converts the JSON of a v2 metric to its flat form in an annotation."""
     flat = {"type": metric["type"]}
     for source, paths in paths_by_source.items():
@@ -184,7 +186,7 @@ def _flat(metric: _Json, paths_by_source: _FieldPaths) -> _Json:
     return flat
 
 
-def _nested(flat: _Json, paths_by_source: _FieldPaths) -> _Json:
+def _nest_metric(flat: _Json, paths_by_source: _FieldPaths) -> _Json:
     """Converts a metric in an annotation to v2's nested JSON."""
     metric = {"type": flat.get("type")}
     for source, paths in paths_by_source.items():
@@ -204,7 +206,7 @@ def _nested(flat: _Json, paths_by_source: _FieldPaths) -> _Json:
 
 def _spec_of(flat_metrics: list[_Json]) -> _Json:
     """Converts the annotation of metrics to a v2 spec. v1 has no target type, so that is inferred."""
-    metrics = [_nested(flat, _SPEC_PATHS) for flat in flat_metrics]
+    metrics = [_nest_metric(flat, _SPEC_PATHS) for flat in flat_metrics]
     for metric in metrics:
         for source in _SPEC_PATHS.keys() & metric.keys():
             target = metric[source].setdefault("target", {})
@@ -218,7 +220,7 @@ def _spec_of(flat_metrics: list[_Json]) -> _Json:
 
 
 def _status_of(flat_metrics: list[_Json]) -> _Json:
-    return {"currentMetrics": [_nested(flat, _STATUS_PATHS) for flat in flat_metrics]}
+    return {"currentMetrics": [_nest_metric(flat, _STATUS_PATHS) for flat in flat_metrics]}
 
 
 def _conditions_of(conditions: list[_Json]) -> _Json:

@@ -45,11 +45,14 @@ class SessionHandler(Protocol):
         ...
 
     def follow_loads(self, uids: Sequence[str]) -> None:
-        """Sets the pods whose "load" (CPU and memory usage) the node reports from now on, for autoscalers."""
+        """Sets the pods whose "load" (CPU and memory usage) HorizontalPodAutoscalers need.
+
+        The node reports it when the leader asks, and also unasked, for example after a sharp rise.
+        """
         ...
 
     def handle_load_query(self, query: wire.LoadQuery) -> None:
-        """Reports the most recent usage samples of the pods that were passed to `follow_loads`."""
+        """Answers with the most recent usage samples of pods that were passed to `follow_loads`."""
         ...
 
     def handle_idle_query(self, query: wire.IdleQuery) -> None:

@@ -32,11 +32,12 @@ class NodeRoutingFacts:
     # The node's name and IP address.
     node: str
     address: str
-    # The address ranges of the node's pod network. None if it has none: all its pods then use its IP address.
+    # The address ranges of the node's pod network. None if the node has no pod network, so that all its pods
+    # use the node's IP address, as with hostNetwork.
     layout: NetworkLayout | None = None
     # The names of the nodes that fail this node's reachability probes.
     unreachable_nodes: frozenset[str] = frozenset()
-    # The addresses and pod CIDRs of the cluster's nodes. It is filled only if `layout` is None.
+    # The addresses and pod CIDRs of the cluster's nodes, for `zone` and `detours`. Empty if `layout` is set.
     nodes: tuple[wire.NodeNetwork, ...] = ()
     # The cluster's DNS domain.
     domain: str = "cluster.local"

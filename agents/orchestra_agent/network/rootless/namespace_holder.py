@@ -1,9 +1,9 @@
 """The helper process `orchestra-net`, which holds the namespaces of a non-root user's pod network.
 
 A node agent is Orchestra's kubelet, and one machine can run several. Those of one Unix user and one cluster
-share a user namespace and a network namespace. The first of them starts this program. It sends the file
-descriptors of both namespaces to each agent that connects. It also keeps slirp4netns (the "uplink") running,
-which connects the network namespace to the machine's network.
+share a user namespace and a network namespace. The first of them starts this program. The program sends the
+file descriptors of both namespaces to each agent that connects. It also keeps slirp4netns (the "uplink")
+running, which connects the network namespace to the machine's network.
 
 The program exits when the last connection is closed. An agent shares its connected socket with its spawner,
 the separate process that starts its containers. The spawner keeps running while the agent restarts, so the
@@ -119,9 +119,9 @@ def main() -> None:
     """Runs the program. It first detaches from the agent that started it, as it serves other agents too."""
     if os.fork():
         os._exit(0)
-    # Orchestra's API server trusts local processes of its own Unix user without credentials. Pods must not
-    # get that trust, although their connections come from slirp4netns. This call tags the process as one that
-    # only relays connections, which the API server does not trust. slirp4netns inherits the tag.
+    # Orchestra's API server trusts local processes of its own Unix user without credentials. slirp4netns is
+    # such a process, and makes connections on behalf of pods, which must not get that trust. This call tags
+    # the current process so that the API server demands credentials from it. slirp4netns inherits the tag.
     process_tags.tag_as_relay(is_relay=True)
     # slirp4netns needs a socket for each connection.
     raise_open_files_limit()

@@ -36,7 +36,8 @@ _START: protocol.StartOptions = {
     "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
     "security": None,
 }  # fmt: skip
-# `execute` runs a command in a container. Only an interactive command has `streams`.
+# `execute` runs a command in a container. Only a request for `kubectl exec` has `streams`, which says which
+# of the command's standard streams the agent gets.
 _EXECUTE: protocol.ExecuteOptions = {"streams": None}
 # `stats` asks for the resource usage of the pod with this uid, or with "" of all pods.
 _STATS: protocol.StatsOptions = {"pod": ""}
@@ -44,8 +45,8 @@ _STATS: protocol.StatsOptions = {"pod": ""}
 # whose exits the checkpoint includes, so that the spawner can forget these exits.
 _REMEMBER: protocol.RememberOptions = {"settled": ()}
 # `bequeath` sets up the death notice: a gRPC call that the spawner makes to the control plane if the agent
-# dies. The spawner keeps that call open for up to `stays_s` seconds. If the connection is lost during that
-# time, the control plane knows that the whole machine has gone down too.
+# dies. The control plane delays its answer until a new agent connects, for up to `stays_s` seconds. If the
+# call breaks during that time, the control plane knows that the whole machine has gone down too.
 _DEATH_NOTICE: protocol.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
 # `list` asks for the pods and containers that a restarted agent takes over. With `try_users`, the reply also
 # says whether this node can run pods with `hostUsers: false`.
@@ -56,12 +57,15 @@ _BY_OPERATION: dict[str, Mapping[str, object]] = {
     "bequeath": _DEATH_NOTICE, "list": _LIST,
 }  # fmt: skip
 
+# The defaults inside the `security` object of a request.
 # - `named_groups`: whether the process gets its user's supplementary groups from /etc/group.
 # - `keeps_groups`: whether it keeps the supplementary groups of the agent's process instead.
 # - `unmasked`: whether all of /proc and /sys stay visible.
-# - `confined`: whether the pod's Kubernetes namespace enforces the Pod Security level baseline or restricted.
+# - `confined`: whether the node's files are hidden from the container, because the pod's Kubernetes namespace
+#   enforces the Pod Security level baseline or restricted.
 # - `of_image`: whether the container runs an image.
-# - `hides_accounts`: whether a volume covers the image's /etc/passwd or /etc/group.
+# - `hides_accounts`: whether a volume covers the image's /etc/passwd or /etc/group. Users and groups are then
+#   looked up in the image's own files.
 # - `is_ambient`: whether the capabilities are made ambient.
 # - `is_batch`: whether the process has the scheduling policy SCHED_BATCH.
 _SECURITY: protocol.SecuritySettings = {

@@ -36,15 +36,16 @@ def main(arguments: list[str]) -> int:
     # LISTENER_FD is the socket to which the agent connects. NODE_TAG is a random number that distinguishes
     # this node's processes and cgroups from others on the machine. RUNTIME is `namespaces` to isolate
     # containers in Linux namespaces, `host` not to, or `auto` to do so if possible. LINGER_SECONDS is how
-    # long containers keep running without an agent. READY_FD gets "+", or "!" and an error message. P1 to P3
-    # are the directory that contains the package `orchestra`, and Python's `sys.prefix` and
-    # `sys.base_prefix`. Orchestra's containers can run on the host's files instead of an image. Those
-    # containers can see P1 to P3, but not the HIDDEN directories.
+    # long containers keep running without an agent. READY_FD gets "+", or "!" and an error message.
+    #
+    # The last arguments concern containers that run on the host's files instead of an image. They must not
+    # see the HIDDEN directories. They can see P1 to P3, from which Orchestra's own programs run: the
+    # directory that contains the package `orchestra`, and Python's `sys.prefix` and `sys.base_prefix`.
     build, mode, *words = arguments
     # Files for a pod have to be readable by its containers' users.
     os.umask(0o022)
     if mode == "start":
-        listener_fd, node_tag, runtime, linger_s, ready_fd, directory, *paths = words
+        listener_fd, node_tag, runtime, linger_s, ready_fd, data_directory, *paths = words
         ready = int(ready_fd)
         for fd in open_descriptors():
             os.set_inheritable(fd, False)
@@ -58,9 +59,9 @@ def main(arguments: list[str]) -> int:
             # The spawner enters a mount namespace of its own, so that its mounts do not appear on the host.
             namespaces.enter_own()
             # Prepares what the root file systems of all containers share.
-            node_rootfs = NodeRootfs.make(directory, programs=paths[:3], hidden=paths[3:])
+            node_rootfs = NodeRootfs.make(data_directory, programs=paths[:3], hidden=paths[3:])
         # The forker starts the containers' processes, and owns their PID namespaces and cgroups.
-        forker = Forker(int(node_tag), node_rootfs, directory).open()
+        forker = Forker(int(node_tag), node_rootfs, data_directory).open()
         spawner = Spawner(build, int(listener_fd), forker, float(linger_s))
         _prepare_process()
         os.write(ready, b"+")

@@ -27,8 +27,8 @@ _POD_NETWORK_DEVICE_PREFIX: Final = "orch"
 class HistoryMeter:
     """Computes readings from successive counters.
 
-    `read_totals` returns a snapshot of all pods' total CPU time and current memory. The previous snapshot is
-    kept on the node, so that a new leader's first readings have rates.
+    `read_totals` returns a snapshot of all pods' total CPU time and current memory. A rate needs two
+    snapshots. The node keeps the previous one, so that a change of the leader does not lose it.
     """
 
     def __init__(self, read_totals: Callable[[], Awaitable[UsageSnapshot]], pods: PodRegistry) -> None:
@@ -108,7 +108,7 @@ def _traffic(table: str) -> tuple[int, int]:
 
     A sum over all interfaces would count the traffic of a bond or a bridge twice.
     """
-    # `uid` only labels the results, and is not used here.
+    # `interface_counters` only copies `uid` into its results, so any value will do.
     found = (
         each.values
         for each in interface_counters(uid="", text=table)

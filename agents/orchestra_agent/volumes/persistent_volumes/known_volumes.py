@@ -1,4 +1,4 @@
-"""Saves the newest known PersistentVolume object of each volume whose data is on this node.
+"""Saves the newest known PersistentVolume object of each volume of which this node has the data or a copy.
 
 If the store of the masters (the control plane servers) is restored from an old backup, it may lack a volume
 or have an outdated object for it. The node then reports its saved object, from which the master learns where
@@ -10,8 +10,8 @@ in-memory cache of volumes. `catalog.volumes` has the master's objects, and `cat
 ones. A restored store may still list a volume whose data this node erased after the backup. `catalog.erased`
 names those volumes, and the node reports an error for them instead of setting them up.
 
-A restore also sets resourceVersions back, so objects are compared by `version_of` instead. It returns how
-often the volume was changed (for example moved), as counted in an annotation, and its size. Neither ever
+A restore also sets resourceVersions back, so objects are compared by `version_of` instead. That version
+has the volume's size, and a count of its changes (such as moves) that is kept in an annotation. Neither ever
 decreases. `catalog.is_outdated` is true if the master's object has a lower version than the saved one.
 
 A volume with the reclaim policy Delete is "marked for erasure" by an annotation, after a user has deleted it

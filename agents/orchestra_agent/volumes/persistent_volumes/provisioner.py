@@ -122,7 +122,7 @@ class VolumeProvisioner:
             except (VolumeFailure, OSError) as error:
                 why = describe_error(error)
                 if self._catalog.failures.get(name) != why:
-                    # This records the error for the pods that wait for the volume.
+                    # This stores the error in the catalog's `failures`, for pods that wait for the volume.
                     self._catalog.fail(name, why)
                     log.warning("a volume has failed", volume=name, why=why)
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))

@@ -5,12 +5,15 @@ stream) with the *leader*, the master that runs the controllers.
 
 Changes are recorded with `put`, once for all agents. A change replaces an earlier one of the same object. The
 send queue of each session reads the changes that its agent lacks. An *update* is an object or its removal,
-encoded for agents. `seal` closes the changes so far into a *chunk*, and advances the table's *position*. An
-agent's position is that of the last chunk it was sent.
+encoded for agents. An *entry* is an update with its store revision and its hash.
 
-An agent that reconnects, perhaps to a new leader, sends its position as a *bookmark*. The bookmark has a
-store revision, so that the leader can send only the later changes. It also has a digest of the agent's
-objects. If that equals the table's digest, the agent is up to date, whatever its revision.
+`seal` closes the changes so far into a *chunk*, and advances the table's *position*. A position has the
+number of seals so far, a store revision, and a *digest*, which is a hash of all objects. An agent's position
+is that of the last chunk it was sent.
+
+The leader also sends the agent that position's revision and digest, as a *bookmark*. An agent that
+reconnects, perhaps to a new leader, sends the bookmark back. If its digest equals the table's, the agent is
+up to date. Otherwise the revision may let the leader send only the later changes.
 
 A pod gets environment variables for the Services of its namespace, so a node must learn of a new Service
 before it gets a pod that was created later. The Service's update can be sent ahead of the pod without waiting
@@ -88,7 +91,7 @@ class SharedTable:
         self._catch_ups: dict[int, Chunk] = {}
 
     def next_position_number(self) -> int:
-        """Returns the number of the first position that includes all changes so far. Each seal adds 1."""
+        """Returns the number of the first position that includes all changes so far."""
         return self.position.number + 1 if self.unsealed_count else self.position.number
 
     def put(self, key: Hashable, entry: SharedEntry, precedes: str | None = None) -> bool:

@@ -33,8 +33,8 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.copies import failovers, move_groups, replicas
 from orchestra.control.controllers.storage.plans.copies.model import (
     Commands,
+    ConsecutiveFailures,
     DeletePods,
-    JobFailures,
     RunJob,
     VolumeObserved,
     Wait,
@@ -260,11 +260,13 @@ class VolumeCopiesReconciler:
             await first_of(work(), until_outdated())
         except ApiError as error:
             log.warning("a step with a volume's copies has failed", volume=name, job=run.job, why=error)
-            before = memory.failures.get(run.job, JobFailures(message="", at_ns=0, tries=0, agent_errors=0))
+            before = memory.failures.get(
+                run.job, ConsecutiveFailures(message="", at_ns=0, tries=0, agent_errors=0)
+            )
             # A task is given up after fewer `agent_errors`, which an agent reports itself, than other errors.
             agent_errors = before.agent_errors + 1 if isinstance(error, BadRequest) else before.agent_errors
             now_ns = self._context.clock.monotonic_ns()
-            memory.failures[run.job] = JobFailures(
+            memory.failures[run.job] = ConsecutiveFailures(
                 error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
             # An agent's error contains the text NO_ROOM if its node lacks the disk space for the copy. The

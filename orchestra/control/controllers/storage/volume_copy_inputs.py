@@ -2,8 +2,8 @@
 
 Orchestra's built-in provisioner stores each volume on one node. The controller moves volumes to other nodes,
 takes snapshots, and *replicates* volumes: it periodically copies them to a second node, for failover. The
-functions in `plans.copies` make its decisions. A *task* is one operation on a volume, such as a move. An
-annotation of the volume, which `read_copies` parses, has its current task (`task`) and its last (`ended`).
+functions in `plans.copies` make its decisions. A *task* is one operation on a volume, such as a move.
+`read_copies` parses an annotation of the volume with the current task (`task`) and the one before (`ended`).
 
 The input for one volume is a `VolumeObserved`. It comes from the informers' caches, from what the controller
 remembers, and from `context.liveness`, which tracks the connection of each node's agent (its kubelet). It
@@ -24,7 +24,7 @@ from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.copies.model import (
     ColocationGroup,
-    JobFailures,
+    ConsecutiveFailures,
     VolumeObserved,
 )
 from orchestra.objects import volumes
@@ -49,14 +49,15 @@ WhyUnplaced = Callable[[Sequence[core.Pod], core.Node, Sequence[core.Pod]], str]
 class VolumeMemory:
     """What the controller remembers about a volume. It is lost when the control plane's leader changes."""
 
-    # The consecutive failures of each operation, under a key such as "task/<the task's id>", or "replica" for
-    # the periodic replication.
-    failures: dict[str, JobFailures] = field(default_factory=dict)
+    # The key is "task/<the task's id>" for the failures of a task, or for example "replica" for those of the
+    # periodic replication.
+    failures: dict[str, ConsecutiveFailures] = field(default_factory=dict)
     # The monotonic times at which the last successful replication finished and began.
     replicated_ns: int | None = None
     replication_begun_ns: int | None = None
-    # The monotonic time at which a pod of the volume last ended, or a task last replaced the volume's data.
-    # If that is after `replication_begun_ns`, the replica is out of date.
+    # The monotonic time at which a pod of the volume last ended. If that is after `replication_begun_ns`, the
+    # replica is out of date. The controller also sets it when a task replaces the volume's data, to force a
+    # new replication.
     pod_ended_ns: int | None = None
     # The nodes that had no disk space for the replica.
     full_nodes: set[str] = field(default_factory=set)
@@ -107,6 +108,7 @@ class VolumeObserver:
         """Returns the monotonic time from which a node counts as lost, or None if its agent is connected.
 
         That is the time of the disconnection or, if the agent was expected to restart, the deadline for that.
+        The liveness tracker calls such a node "suspect".
         """
         state = self._context.liveness.state(node)
         if state is not None:
@@ -124,8 +126,8 @@ class VolumeObserver:
     def observe(self, volume: storage.PersistentVolume | None) -> VolumeObserved | None:
         """Returns the input for a volume, or None if the controller has nothing to do with it.
 
-        It handles only the volumes that Orchestra has provisioned on a node; `node_of` is "" for all others.
-        It also skips a volume whose data is to be erased, because a user has deleted the volume or its claim.
+        It handles only the volumes that Orchestra has provisioned on a node. For all others, `node_of`
+        returns "". It also skips a volume whose data is to be erased after its deletion or that of its claim.
         """
         if volume is None or not volumes.node_of(volume) or volumes.is_marked_for_erasure(volume):
             return None

@@ -124,7 +124,7 @@ class FrontsReconciler:
             self.queue.add(key)
 
     def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        """Reconciles after a deletion, because a user's Service may have occupied the name until now."""
+        """Reconciles after a deletion: a user's Service of the same name may have prevented creating ours."""
         if new is None and old is not None and key_of(old) == SERVICE_KEY:
             self.queue.add(SERVICE_KEY)
 

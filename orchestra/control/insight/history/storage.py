@@ -8,8 +8,8 @@ Events, clients' changes to objects, rollouts and failovers. A "series" has the 
 pod, a workload, a namespace, a node or the cluster), packed as bytes. The "timeline" has the marks, and gives
 each one that is added the next "serial number".
 
-The leader streams both as HistoryPart messages (`parts`), and each follower adds them to its own copy
-(`add_part`). Times are seconds since the Unix epoch.
+The leader streams the samples and the marks as HistoryPart messages (`parts`), and each follower adds them to
+its own copy (`add_part`). Times are seconds since the Unix epoch.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ class ClusterHistory:
         # The time at which the history starts. Nothing is known about earlier times.
         self.begins = begins
         # The time at which the last round of sampling ended. All samples up to that time have been added.
-        self._complete = 0
+        self._last_round_end = 0
         self._waiters: set[asyncio.Event] = set()
 
     def mark(self, mark: pb.Mark) -> None:
@@ -50,7 +50,7 @@ class ClusterHistory:
 
     def end_round(self, now: int) -> None:
         """Records that all samples up to `now` have been added, and drops what has expired."""
-        self._complete = now
+        self._last_round_end = now
         self.series.expire(now)
         self.timeline.expire(now)
         self._wake()
@@ -86,8 +86,8 @@ class ClusterHistory:
                 last_sent_serial = self.timeline.serial
                 for batch in batches(marks, _PART_MARKS):
                     yield pb.HistoryPart(marks=map(pb.Mark.FromString, batch))
-                if last_sent_round_end != self._complete:
-                    last_sent_round_end = self._complete
+                if last_sent_round_end != self._last_round_end:
+                    last_sent_round_end = self._last_round_end
                     async for part in self._samples(since):
                         yield part
                     since = max(since, last_sent_round_end)
@@ -99,7 +99,7 @@ class ClusterHistory:
     async def _samples(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
         part = pb.HistoryPart()
         size = 0
-        # List every subject. With `with_pods=False`, individual pods would be left out.
+        # List every subject, including individual pods.
         for subject in self.series.subjects(with_pods=True):
             # Lets other tasks run if the current iteration of the event loop has spent its time budget.
             await yield_if_due()

@@ -60,6 +60,7 @@ def measured_usage(resource: str, pods: Iterable[core.Pod], usages: Usages) -> M
         return None
     if resource == "cpu":
         return MeasuredUsage(resource, max(each.cpu_millis for each in found), len(found), is_peak=False)
+    # The peak is 0 if the node's kernel does not record it.
     is_peak = all(each.memory_peak_bytes for each in found)
     highest = max(each.memory_bytes for each in found)
     if is_peak:

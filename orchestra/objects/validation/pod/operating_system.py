@@ -27,8 +27,8 @@ def validate_operating_system(errors: FieldErrors, spec: core.PodSpec, path: str
     os_name = spec.os.name
     if spec.HasField("os"):
         name_path = f"{path}.os.name"
-        # Kubernetes reports an unsupported name at `os`, not at `os.name`. `with_kubernetes_path` gives REST
-        # clients the same path, while Orchestra's CLI keeps `os.name` to show the right line of a manifest.
+        # Kubernetes reports an unsupported name at `os`, not at `os.name`. `with_kubernetes_path` makes the
+        # error have that path for clients of the Kubernetes REST API.
         name_errors = errors.with_kubernetes_path(name_path, f"{path}.os") if os_name else errors
         name_errors.one_of(name_path, os_name, ("linux", "windows"), optional=False)
     for context_path, context in _security_contexts(spec, path):

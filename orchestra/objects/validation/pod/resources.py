@@ -116,8 +116,8 @@ def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -
     pod_resources = spec.resources
     path = f"{path}.resources"
     validate_resources(errors, pod_resources, path)
-    # Stop if there is any error that is not lenient. It may be about a malformed quantity, for which the
-    # comparisons below would raise.
+    # Stop if any error so far was added to `errors` itself, and not to `errors.lenient`. It may be about a
+    # malformed quantity, for which the comparisons below would raise.
     if not all(each.lenient for each in errors.violations):
         return
     errors = errors.lenient

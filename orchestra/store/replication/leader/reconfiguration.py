@@ -1,10 +1,10 @@
 """Carries out membership changes and leadership transfers on the Raft leader, and waits until they are done.
 
-`service.py`, which handles the requests to the leader, calls it. The `plan_*` functions check a change and
-compute the new configuration (set of members). They raise subclasses of MembershipRefused, such as
-UnhealthyCluster. The "core" is the Raft algorithm, and the "driver" is the loop that runs it. The parameter
-`active` has the ids of the healthy members: the leader, and the followers that have responded recently and
-whose disks accept writes.
+`service.py`, which handles the requests to the leader, calls it. The imported `plan_*` functions check a
+change and compute the new configuration (set of members). They raise subclasses of MembershipRefused, such as
+UnhealthyCluster. Their parameter `active` has the ids of the healthy members: the leader, and the followers
+that have responded recently and whose disks accept writes. The "core" is the Raft algorithm, and the "driver"
+is the loop that runs it.
 
 Members are identified by integer ids. An attribute `node` is such an id, and `core.node` is that of the
 member that runs this code. A `pb.Answer` is the leader's reply to a request, here with the resulting
@@ -36,8 +36,8 @@ from orchestra.store.replication.membership import (
 from orchestra.store.replication.raft_loop.driver import RaftDriver
 from orchestra.store.replication.settings import MemberSettings
 
-# The most attempts at one change or transfer. The first may fail only because a new member has not responded
-# to the leader yet, or because an overloaded successor is slow to take over.
+# The most attempts at one change or transfer. A failure may be temporary: a new member may not have responded
+# to the leader yet, or an overloaded successor may be slow to take over.
 _TRIES = 3
 
 # Takes the current configuration and the ids of the healthy members, including the leader.
@@ -90,7 +90,7 @@ class Reconfiguration:
 
     async def promote(self, member: int) -> pb.Answer:
         """Makes a learner a voter. Raises: MembershipRefused."""
-        # The core itself checks how far the learner's log is behind, so the plan only needs it to be healthy.
+        # `caught_up` is true for any healthy learner, because the core checks how far its log is behind.
         return await self._change(
             lambda current, active: plan_promote(current, member, caught_up=member in active, active=active)
         )

@@ -13,7 +13,7 @@ start.
 `node` (a `NodeRootfs`) has the parts that the root file systems of all containers share, and `pod` (a
 `PodRootfs`) those of one pod, such as its /etc/hosts. `child.begin` performs the first half of a start.
 `child.run` performs the rest and executes the container's program, or writes the failure to `status_fd`.
-After a fork, `take_page_faults` triggers the copy-on-write faults in advance, so that they do not delay a
+After a fork, `copy_shared_pages` triggers the copy-on-write faults in advance, so that they do not delay a
 start.
 """
 
@@ -33,7 +33,7 @@ from orchestra_agent.runtime.spawner.containers.pid_namespaces import PidNamespa
 from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.linux import syscalls
-from orchestra_agent.runtime.spawner.linux.code_pages import take_page_faults
+from orchestra_agent.runtime.spawner.linux.code_pages import copy_shared_pages
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all, close_others
 
 # This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
@@ -74,7 +74,7 @@ class PreforkedProcesses:
         """Forks a process of each kind in use that has none. Raises: OSError.
 
         `has_time` means that no container is about to start. Then the spawner and the new processes also call
-        `take_page_faults`.
+        `copy_shared_pages`.
         """
         # Until a kind has been used, prepare for a container without an image.
         kinds = list(self._by_kind) or [False]
@@ -83,7 +83,7 @@ class PreforkedProcesses:
         for each in missing:
             each.fork(pid_namespaces, node, has_time=has_time)
         if missing and has_time:
-            take_page_faults()
+            copy_shared_pages()
 
     def fork_batch(
         self, pid_namespaces: PidNamespaces, node: NodeRootfs, count: int, *, for_image: bool
@@ -257,7 +257,7 @@ def _wait_and_run(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, 
         except OSError as error:
             failed.append(error)
         if has_time:
-            take_page_faults()
+            copy_shared_pages()
         data, fds, _, _ = socket.recv_fds(spawner, _MESSAGE_MAX, _DESCRIPTORS_MAX)
         if data:
             for fd in fds:

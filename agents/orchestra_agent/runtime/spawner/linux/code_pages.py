@@ -41,13 +41,13 @@ def release_code_pages() -> None:
         syscalls.advise(start, length, _MADV_DONTNEED)
 
 
-def take_page_faults() -> None:
+def copy_shared_pages() -> None:
     """Copies the pages that are shared since a fork, so that page faults do not delay a container's start.
 
     The spawner can fork a container's process before it is needed. Parent and child then share each page
-    until one of them writes to it, which causes a page fault and a copy. Python writes to many pages, because
-    it updates reference counts. This function cannot know to which, so it copies every writable page that is
-    in memory. Call it only while idle. Before Linux 5.14 it does nothing.
+    until one of them writes to it, which causes a page fault and a copy. Updating a reference count is such a
+    write, so Python may touch any page. This function therefore copies every writable page that is in memory.
+    Both processes call it, but only while idle. Before Linux 5.14 it does nothing.
     """
     with open("/proc/self/maps", "rb") as file:
         lines = [line for line in file if b" rw-p " in line]

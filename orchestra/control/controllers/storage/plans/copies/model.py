@@ -54,7 +54,7 @@ _TRANSIENT_TAINT_PREFIX: Final = "node.kubernetes.io/"
 Commands = Sequence[tuple[str, CopyCommand]]
 
 
-class JobFailures(NamedTuple):
+class ConsecutiveFailures(NamedTuple):
     """The consecutive failures of one job. They decide when it is retried, and when it is given up."""
 
     # The message of the last failure.
@@ -169,7 +169,7 @@ class VolumeObserved:
     # kills its pods that are annotated orchestra.dev/at-most-one: "true", so that they can be replaced.
     lease_ns: int
     # The consecutive failures, by job.
-    failures: Mapping[str, JobFailures] = field(default_factory=dict)
+    failures: Mapping[str, ConsecutiveFailures] = field(default_factory=dict)
     # When the last replication under this leading master finished. None if there has been none.
     replicated_ns: int | None = None
     # Whether so many other volumes are being replicated that this one has to wait.

@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 
 from orchestra.control.controllers.storage.plans.copies.model import (
+    ConsecutiveFailures,
     DeletePods,
-    JobFailures,
     RunJob,
     VolumeObserved,
     Wait,
@@ -137,9 +137,9 @@ class World:
             results = [self.obey(commands) for commands in step.commands if fault != "before"]
         except KeyError as error:
             fault = f"{error} is missing"
-        tries = self.troubles.pop(step.job, JobFailures("", 0, 0, 0)).tries + 1
+        tries = self.troubles.pop(step.job, ConsecutiveFailures("", 0, 0, 0)).tries + 1
         if fault:
-            self.troubles[step.job] = JobFailures(fault, self.now, tries, tries)
+            self.troubles[step.job] = ConsecutiveFailures(fault, self.now, tries, tries)
         else:
             self.write(step.on_success(results[-1]))
             self.copied = self.now if step.job == "replica" else self.copied
