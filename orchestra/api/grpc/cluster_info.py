@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 
 # The prefix of all objects' keys in the store.
 REGISTRY: Final = kinds.REGISTRY.encode()
-# A "detour" is a status entry for a node that has failed to reach a master. A status has at most this many.
+# A `Detour` is a status entry for a node that cannot reach some master, and may therefore be connected to the
+# leader through another master. A status has at most this many.
 DETOURS_MAX: Final = 100
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
@@ -145,9 +146,9 @@ class ClusterService:
         That CA signs certificates for names such as `web.lan`, for which no public CA would issue one.
         """
         authority = await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        # The first call of `home_authority` creates the CA's Secret, on Orchestra's own behalf. `guarded`
-        # returns a store for such writes, which skips the admission plugins that check the caller. With empty
-        # `guards`, it adds no preconditions to the writes.
+        # `home_authority` creates the CA's Secret if it is missing. That is the master's own write, so it
+        # uses a store without the admission plugins that check the API caller. `guarded` returns one, and
+        # `guards` would be extra preconditions for each write.
         internal_store = self._objects.guarded(guards=())
         return api.HomeRootResponse(certificate=(await authority.home_authority(internal_store)).root)
 

@@ -54,8 +54,8 @@ async def keep_service_awake(
         try:
             while True:
                 with suppress(Unavailable):
-                    # `first_of` runs its arguments as tasks until one finishes, and cancels the others. So a
-                    # change of leader ends the call, and the loop repeats it at the new leader.
+                    # `first_of` waits until one of its arguments finishes, and cancels any other. So a change
+                    # of leader ends the call, and the loop repeats it at the new leader.
                     if leader_changed is None:
                         await first_of(hold_use_stream())
                     else:

@@ -37,7 +37,7 @@ DEFAULT_CONTAINER_ANNOTATION = "kubectl.kubernetes.io/default-container"
 
 async def selected_pods(client: "Client", obj: ApiObject) -> list[core.Pod]:
     """Lists the pods that a workload or a Service selects, ready ones first."""
-    # A kind's strategy has the rules that are specific to that kind.
+    # `strategy_of` returns the logic that is specific to a kind, such as where its pod selector is.
     if strategy_of(kind_of(obj)).pod_selector(obj) is None:
         raise OrchestraError(f"{object_name(obj)} has no pods: name a pod, a workload or a service")
     return await pods_of(client, obj)
@@ -94,8 +94,8 @@ async def no_pods_error(client: "Client", obj: ApiObject, argument: str) -> Orch
         from orchestra.client.proxy_target import service_slices
 
         with suppress(Forbidden):
-            # While a workload sleeps or is waking, Orchestra holds connections to its Service until a pod is
-            # ready. The Service's EndpointSlices show whether that is so.
+            # While a workload sleeps or is waking, new connections to its Service wait until a pod is ready.
+            # `are_connections_held` reads from the Service's EndpointSlices whether that is so.
             if are_connections_held(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
                 return OrchestraError(f"{message}: they sleep, and wake at a connection")
     return OrchestraError(message)

@@ -46,6 +46,7 @@ class PodCalls:
         answer = await self._connection.unary(
             lambda stubs: stubs.objects.Evict, request, write=True, timeout=timeout
         )
+        # `answer.object` is a oneof with a field for each kind.
         return answer.object.pod, answer.removed
 
     def exec(

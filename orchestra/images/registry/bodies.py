@@ -16,6 +16,7 @@ from orchestra.images.registry.errors import RegistryApiError
 
 log = get_logger("registry")
 
+# A header of every response. `server.py` adds it to the responses that are not streamed.
 API_VERSION: Final = ("docker-distribution-api-version", "registry/2.0")
 _IDLE_TIMEOUT_SECONDS: Final = 60
 # A download is sent in chunks of this size. The client has _IDLE_TIMEOUT_SECONDS to read each one.

@@ -1,8 +1,8 @@
 """Answers Hello, the RPC with which another master asks for this master's cluster id and Raft members.
 
 Each master (control-plane server) is a member of the store's Raft group. A master calls Hello at its first
-start (`bootstrap.py`), when it may have been removed (`own_member.py`), and when it is the Raft leader and a
-member does not respond (`health.py`).
+start (`bootstrap.py`), when it suspects that it was removed from the group (`own_member.py`), and when it is
+the Raft leader and a member does not respond (`health.py`).
 """
 
 from orchestra.base.errors import Unavailable
@@ -37,9 +37,9 @@ class HelloResponder:
 def _answer(member: Member) -> pb.HelloResponse:
     """Returns the response of a master whose store is open.
 
-    The Raft leader reports its committed list of members, and any other member its latest list. The reason is
-    that a caller shuts down permanently if the leader's response does not list it. The leader's latest list
-    may already omit a member whose removal is never committed.
+    The Raft leader reports the committed list of members, because a caller shuts down permanently if the
+    leader's response does not list it. An uncommitted list may omit a member whose removal never takes
+    effect. Any other member reports the newest list in its log, committed or not.
     """
     # The state of the Raft algorithm. `raft.node` is this member's id, and `raft.commit` is its commit index.
     raft = member.core

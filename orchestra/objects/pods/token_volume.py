@@ -5,7 +5,7 @@ the copy of the pod that they send to the node agent (Orchestra's kubelet). The 
 token, the CA certificates and the namespace into a directory for the pod. There are two reasons:
 
 - A projected volume would delay the pod's start until a master is reachable and the ConfigMap
-  kube-root-ca.crt exists.
+  kube-root-ca.crt exists. The agent can start the pod with an empty token file, and fill it later.
 - On some nodes, Orchestra runs containers as plain processes, for which it cannot mount volumes. They get the
   directory's path in an environment variable.
 
@@ -25,7 +25,8 @@ PREFIX: Final = "kube-api-access-"
 # The ConfigMap with the cluster's CA certificates.
 ROOT_CA: Final = "kube-root-ca.crt"
 _GENERATED_NAME: Final = lazy_pattern(PREFIX + "[a-z0-9]{5}")
-# Replaces a generated name in `encode_for_cache`. Both must be equally long, since protobuf encodes lengths.
+# `encode_for_cache` puts this in place of a generated name. It has the same length as such a name, because
+# protobuf encodes the length of each string.
 _FIXED_NAME: Final = f"{PREFIX}00000".encode()
 
 

@@ -24,7 +24,10 @@ _TYPES = {
 
 
 def describe_volumes(out: Description, volumes: Sequence[core.Volume], level: int = 0) -> None:
-    """Writes the name and source of each volume. `level` is 0 for a pod, and 1 within a pod template."""
+    """Writes the name and source of each volume.
+
+    `level` is the indentation of the heading: 0 for a pod, and 1 within a pod template.
+    """
     if not volumes:
         out.line("Volumes:\t<none>", level)
         return

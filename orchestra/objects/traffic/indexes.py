@@ -3,8 +3,8 @@
 `SelectorIndex` finds the selectors that may match some labels, and `LabelIndex` the objects that may match a
 selector. Both return a superset, which the caller filters. NetworkPolicies are their main use.
 
-The caller identifies each selector or object by a hashable value of its choice, of the type `K`. In the
-classes of this module, "key" means that value, and not the key of a label.
+The caller identifies each selector or object by a hashable value of its choice, of the type `K`. That value
+is called its "key". The key of a label is called a "label key".
 """
 
 from collections.abc import Hashable, Iterator, Mapping
@@ -38,9 +38,9 @@ def _label_buckets(namespace: str, labels: Mapping[str, str]) -> Iterator[_Bucke
     """Yields every bucket into which an object with these labels falls."""
     for where in dict.fromkeys((namespace, ALL_NAMESPACES)):
         yield where, None, None
-        for key, value in labels.items():
-            yield where, key, None
-            yield where, key, value
+        for label_key, value in labels.items():
+            yield where, label_key, None
+            yield where, label_key, value
 
 
 class _BucketStore(Generic[K]):
@@ -70,7 +70,11 @@ class _BucketStore(Generic[K]):
 
 
 class SelectorIndex(_BucketStore[K]):
-    """An index of selectors. Each is stored under one requirement: the one with the emptiest buckets."""
+    """An index of selectors.
+
+    A match must satisfy all requirements of a selector, so it is enough to store the selector under one of
+    them. Choosing the one whose buckets have the fewest keys keeps the lists of candidates short.
+    """
 
     def __init__(self) -> None:
         super().__init__()

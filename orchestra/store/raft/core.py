@@ -126,7 +126,7 @@ class RaftCore:
         elif isinstance(message, VoteRequest):
             election.answer_vote(state, message, granted=False)
         elif isinstance(message, ReadRequest):
-            # The index 0 tells the follower to ask again.
+            # The index 0 means that the read has failed, and that the follower should request it again.
             state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, index=0))
 
     def _dispatch(self, message: Message) -> None:
@@ -205,7 +205,7 @@ class RaftCore:
         is_active = {node: progress.recent_active for node, progress in state.followers.items()}
         is_active[state.node] = True
         for progress in state.followers.values():
-            # With `previously_active`, the follower still counts as active during the next period.
+            # `progress.is_healthy` also looks at the previous period. The quorum check does not.
             progress.previously_active = progress.recent_active
             progress.recent_active = False
         return vote_result(state.log.configuration, is_active) is True
@@ -239,7 +239,7 @@ class RaftCore:
         """Starts a membership change, and returns the index of its first log entry.
 
         The change is complete when a configuration that is not joint is committed. `context` is stored with
-        the new configuration, and is opaque to Raft.
+        the new configuration, and is opaque to Raft. Orchestra keeps the members' names and addresses in it.
 
         Raises: NotLeader; ChangePending; NotCaughtUp if a learner to be promoted is too far behind;
         ValueError if there would be no voter, or a member would be both voter and learner.
@@ -273,7 +273,7 @@ class RaftCore:
     def report_busy(self, node: int, term: int) -> None:
         """Reports that `node`, whose current term is `term`, is alive but too overloaded to respond.
 
-        This delays elections, as a message from `node` would.
+        A follower treats this like a heartbeat from its leader, and a leader like a follower's reply to one.
         """
         election.handle_busy_peer(self._state, node, term)
 
@@ -332,9 +332,9 @@ class RaftCore:
     def discard_unpersisted(self) -> bool:
         """Removes the entries of the current Ready from the log, because they could not be written.
 
-        Call it instead of `advance`. It has two preconditions: the cluster has only this member, so no other
-        has seen the entries; and the first entry of the current term is on disk. If either does not hold, it
-        returns False: the entries stay, and the driver still has to process the Ready.
+        Call it instead of `advance`. It works only if the cluster has just this member, so that no other has
+        seen the entries, and if the current term and its first entry are on disk. Otherwise it returns False:
+        the entries stay, and the driver still has to process the Ready.
         """
         if self._current_ready is None or not output.discard_unpersisted(self._state, self._current_ready):
             return False
@@ -355,7 +355,7 @@ class RaftCore:
 
     @property
     def current_ready(self) -> Ready:
-        """The Ready that is being persisted. `interim_ready` takes the work that needs no disk out of it."""
+        """The Ready that is being persisted, less any work that `interim_ready` has returned since."""
         if self._current_ready is None:
             raise AssertionError("there is no current Ready")
         return self._current_ready

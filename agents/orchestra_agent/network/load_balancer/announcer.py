@@ -81,7 +81,7 @@ class Announcer:
         # The addresses to announce, by Service.
         self._addresses: dict[ServiceKey, set[bytes]] = {}
         # The inverse: maps each address to its Services, and each Service to whether this node can serve it.
-        # The node stands for election only if it can serve all Services of an address.
+        # The node is a candidate for holding an address only if it can serve all Services of that address.
         self._services_of: dict[bytes, dict[ServiceKey, bool]] = {}
         # Maps each address to its link, which then has a speaker, or to the reason why it has no link.
         self._links: dict[bytes, Link | str] = {}
@@ -99,7 +99,7 @@ class Announcer:
         catalog.subscribe(self._service_changed)
 
     async def run(self) -> None:
-        """Serves until it is cancelled. Other nodes then take over this node's addresses at once."""
+        """Serves until it is cancelled, and then hands this node's addresses over to other nodes."""
         health = HealthChecks(self._catalog, self._node, self._report_health_port, self._is_healthy)
         self._changed.update(self._catalog.service_keys())
         try:
@@ -165,7 +165,7 @@ class Announcer:
         return touched
 
     def _read_interfaces(self) -> set[bytes]:
-        """Reads the machine's interfaces if that is due. Returns the addresses to assign again."""
+        """Reads the machine's interfaces if that is due. Returns the addresses whose link may change."""
         if not self._services_of:
             self._stop_watching()
             return set()
@@ -209,8 +209,8 @@ class Announcer:
         """Passes an address to the speaker of its link, or withdraws it if no Service has it any more."""
         before = self._links.pop(address, "")
         if isinstance(before, Link) and before in self._speakers:
-            # `known` means that a Service has the address, and `wanted` that this node stands for election.
-            # `set` takes effect at the speaker's next `commit`.
+            # `known` means that a Service has the address, and `wanted` that this node is a candidate for
+            # holding it. `set` takes effect at the speaker's next `commit`.
             self._speakers[before].set(address, known=False, wanted=False)
         if address not in self._services_of:
             return
@@ -268,8 +268,8 @@ class Announcer:
 
     def _report(self, link: Link, status: SpeakerStatus) -> None:
         """Records Events for the changes in the addresses that this node holds, or that no node does."""
-        # `held` has the addresses that this node holds, and `unheld` those without a holder. Both are sets of
-        # addresses stored as dicts of bitmaps. `difference` subtracts them, and `addresses_in` iterates.
+        # `held` has the addresses that this node holds, and `unheld` those without a holder. Both are compact
+        # sets, in which `{}` is empty. `difference` subtracts two such sets, and `addresses_in` lists one.
         before = self._reported.get(link, SpeakerStatus(held={}, unheld={}))
         self._reported[link] = status
         for address in addresses_in(difference(status.held, before.held)):

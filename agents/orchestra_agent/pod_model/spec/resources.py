@@ -31,9 +31,9 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
-    # A value in the pod's own `spec.resources` takes precedence. Otherwise it is the largest total of the
-    # containers that run at the same time. `spec.overhead` is added. `pod_limits` omits a resource that
-    # neither the pod itself nor every one of its containers limits.
+    # Each request or limit comes from the pod's own `spec.resources` if it is set there. Otherwise it is the
+    # largest sum over containers that run at the same time. `spec.overhead` is added. `pod_limits` omits a
+    # resource that neither the pod itself nor every one of its containers limits.
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec, "requests")
     return ResourceLimits(

@@ -32,9 +32,10 @@ from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.files.disk_use import disk_use
 
 _TICK_NS: Final = NS_PER_SECOND // os.sysconf("SC_CLK_TCK")
+# The fields of cpu.stat that are the same in cgroup v1 and v2.
+_PERIODS: Final = {"nr_periods": ("periods", 1), "nr_throttled": ("throttled_periods", 1)}
 # For each file of a cgroup: {field in the file: (key in `Counters.values`, multiplier)}. The multiplier
 # converts the unit, such as microseconds to nanoseconds. The field "" is for a file that has only a number.
-_PERIODS: Final = {"nr_periods": ("periods", 1), "nr_throttled": ("throttled_periods", 1)}
 _CGROUP_V2_FIELDS: Final = {
     "cpu.stat": {
         "user_usec": ("user_ns", 1000),
@@ -68,8 +69,8 @@ _NODE_FIELDS: Final = {
     "/proc/meminfo": {"MemFree:": ("free_bytes", 1024), "AnonPages:": ("rss_bytes", 1024)},
     "/proc/vmstat": {"pgfault": ("page_faults", 1), "pgmajfault": ("major_page_faults", 1)},
 }
-# The columns of /proc/net/dev.
-_COLUMNS: Final = {
+# Maps keys in `Counters.values` to the positions of their numbers in a line of /proc/net/dev.
+_NET_DEV_COLUMNS: Final = {
     f"{direction}_{name}": first + number
     for direction, first in (("rx", 0), ("tx", 8))
     for number, name in enumerate(("bytes", "packets", "errors", "dropped"))
@@ -83,9 +84,10 @@ async def read_counters(
 ) -> list[Counters]:
     """Returns the counters, with those of the node first. Raises: RuntimeFailure.
 
-    `detail` TOTALS gives the node's counters, and the CPU time, memory and number of processes of each pod
-    and container. COUNTERS adds the cgroups' statistics, disk usage and network interfaces. SUMMARY also adds
-    the pods' ephemeral storage, and the `systemContainers` of /stats/summary: kubelet, runtime and pods.
+    `detail` is one of three levels. TOTALS gives the node's counters, and the CPU time, memory and number of
+    processes of each pod and container. COUNTERS adds the cgroups' statistics, disk usage and network
+    interfaces. SUMMARY also adds the pods' ephemeral storage, and the `systemContainers` of /stats/summary:
+    kubelet, runtime and pods.
     """
     is_brief = detail == TOTALS
     # The usage of each running container by the runtime's name for it, and of each pod by its uid.
@@ -150,7 +152,7 @@ async def read_counters(
 
 
 async def _system_containers(context: WorkerContext, node: Counters) -> list[Counters]:
-    """Returns the system containers `kubelet` (this agent) and `runtime` (the parent of all containers)."""
+    """Returns system containers: `kubelet` (this agent) and `runtime` (the containers' parent process)."""
     found = []
     for name, pid in (("kubelet", os.getpid()), ("runtime", await context.runtime.process_id())):
         if text := read(f"/proc/{pid}/stat"):
@@ -202,7 +204,9 @@ def interface_counters(uid: str, text: str) -> Iterator[Counters]:
         if name not in ("", "lo"):
             columns = numbers.split()
             yield Counters(
-                uid=uid, interface=name, values={key: int(columns[at]) for key, at in _COLUMNS.items()}
+                uid=uid,
+                interface=name,
+                values={key: int(columns[at]) for key, at in _NET_DEV_COLUMNS.items()},
             )
 
 
@@ -259,12 +263,12 @@ def _add_details(
     `cgroup_folders` has the directory of the cgroup that contains all pods' cgroups. With cgroup v1 there is
     one for each controller, such as "memory". With v2 there is only one, under the key "".
     """
-    for counters, group, folders in details:
+    for counters, cgroup_name, folders in details:
         for file, fields in (_CGROUP_V2_FIELDS if "" in cgroup_folders else _CGROUP_V1_FIELDS).items():
             pods_cgroup = cgroup_folders.get("") or cgroup_folders.get(file.partition(".")[0])
             if not pods_cgroup:
                 continue
-            for line in read(f"{pods_cgroup}/{group}/{file}").splitlines():
+            for line in read(f"{pods_cgroup}/{cgroup_name}/{file}").splitlines():
                 field, _, number = line.rpartition(" ")
                 if field in fields:
                     key, factor = fields[field]

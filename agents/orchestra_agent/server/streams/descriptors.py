@@ -28,7 +28,7 @@ class AsyncFile:
                     return b""
                 await self._ready(self._loop.add_reader, self._loop.remove_reader)
             except OSError:
-                # EIO: the other side of a terminal is closed.
+                # EIO: the other side of a terminal is closed. EBADF: `close` was called.
                 return b""
 
     async def write(self, data: bytes) -> None:

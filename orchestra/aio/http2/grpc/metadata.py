@@ -13,8 +13,8 @@ from orchestra.aio.http2.semantics import Field
 # Keys are lower case. Values of keys that end in "-bin" are bytes, all others text.
 Metadata = tuple[tuple[str, str | bytes], ...]
 
-# A client or a server adds this entry to the metadata that it sends at the start of a call, so that its gRPC
-# messages in that call are compressed with gzip. grpcio uses the same key for this.
+# A client or a server that wants to compress its messages with gzip adds this entry to the metadata that it
+# sends at the start of the call. grpcio uses the same key for this.
 COMPRESSED: Final = ("grpc-internal-encoding-request", "gzip")
 
 # Fields that belong to the protocol and are not metadata. The same holds for fields that begin with "grpc-".

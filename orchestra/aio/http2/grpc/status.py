@@ -47,7 +47,7 @@ BY_HTTP_STATUS: Final[Mapping[bytes, Code]] = {
 }
 
 # The status that a client reports for the error code of a RST_STREAM frame. All other codes mean INTERNAL.
-BY_RESET: Final[Mapping[ErrorCode, Code]] = {
+BY_RST_STREAM_ERROR: Final[Mapping[ErrorCode, Code]] = {
     ErrorCode.REFUSED_STREAM: Code.UNAVAILABLE,
     ErrorCode.CANCEL: Code.CANCELLED,
     ErrorCode.ENHANCE_YOUR_CALM: Code.RESOURCE_EXHAUSTED,

@@ -26,7 +26,7 @@ from orchestra.aio.http2.grpc.headers import (
 from orchestra.aio.http2.grpc.message_buffer import MessageBuffer
 from orchestra.aio.http2.grpc.messages import BadMessage, framed, parsed
 from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
-from orchestra.aio.http2.grpc.status import BY_RESET, Code
+from orchestra.aio.http2.grpc.status import BY_RST_STREAM_ERROR, Code
 from orchestra.aio.http2.hpack import HeaderBlock
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import EOF, CallError
@@ -292,9 +292,8 @@ class ClientCall:
                 # The server enforces the deadline too, and its timer has fired first.
                 self._expire()
                 return
-        # BY_RESET maps HTTP/2's error codes to gRPC's status codes.
         self.end(
-            BY_RESET.get(code, Code.INTERNAL),
+            BY_RST_STREAM_ERROR.get(code, Code.INTERNAL),
             f"the server has reset the call: {code.name}",
             sent=code is not ErrorCode.REFUSED_STREAM,
         )

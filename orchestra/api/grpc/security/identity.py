@@ -1,8 +1,8 @@
 """The Identity gRPC service: issues client certificates to nodes, and tokens of ServiceAccounts.
 
-A node's agent calls `Join` once with a join token (like Kubernetes' bootstrap token), `Renew` to follow
-rotations of the certificate authority, and `CreateToken` for the tokens that its pods mount. Users call
-`CreateToken`, too. Any master (control-plane server) serves the calls, which
+A node's agent calls `Join` once with a join token (like Kubernetes' bootstrap token), `Renew` to get a new
+certificate when the certificate authority is rotated, and `CreateToken` for the tokens that its pods mount.
+Users call `CreateToken`, too. Any master (control-plane server) serves the calls, which
 `protos/orchestra/pb/identity_v1.proto` documents.
 
 `CALLER` is a context variable with the authenticated caller of the current RPC. Its `credential` is the ID of
@@ -59,7 +59,7 @@ def checked_join(gate: Gate, name: str, context: Context) -> Iterator[str]:
         raise BadRequest(f'the name "{name[:64]}" is not valid: {problem}')
     caller = CALLER.get()
     try:
-        # Only a caller with a join token lacks the group system:authenticated.
+        # Unlike other credentials, a join token does not put its caller into the group system:authenticated.
         yield "" if AUTHENTICATED in caller.user.groups else caller.credential
     except (Unauthorized, AlreadyExists) as error:
         gate.log_refusal("Join", context.peer(), error)
@@ -103,9 +103,9 @@ class IdentityService:
         """
         keys = self._keys
         caller = CALLER.get()
-        # Wait until this master can issue certificates. `trust` has the cluster's CA certificates, and its
-        # stage. A cluster that began without TLS is secured in the stages OPEN, PREPARING, MOVING (nodes get
-        # certificates) and SECURE (credentials are required). `has_keyring` means that this master has the
+        # Wait until this master can issue certificates. A cluster that began without TLS is secured in the
+        # stages OPEN, PREPARING, MOVING and SECURE, and nodes get certificates from MOVING on. `trust` is the
+        # stored record with that stage and the CA certificates. `has_keyring` means that this master has the
         # certificate authority's private keys.
         await keys.wait_until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
         # Wait for the latest changes. A stale cache may have CA certificates that the caller has replaced.
@@ -198,7 +198,7 @@ class IdentityService:
             )
             audiences = {each.audience for each in projected_tokens(pod)}
             # `mirrored_hash` is empty unless the pod is a mirror pod.
-            is_own = (
+            node_may_request = (
                 pod.spec.nodeName == node
                 and not mirrored_hash(pod)
                 and audiences.issuperset(request.audiences)
@@ -206,7 +206,7 @@ class IdentityService:
             if (
                 account_of(pod) == request.service_account
                 and request.pod_uid in ("", pod.metadata.uid)
-                and (is_own or not node)
+                and (node_may_request or not node)
             ):
                 return pod
         where = f' on node "{node}"' if node else ""
@@ -226,8 +226,8 @@ class IdentityService:
         from orchestra.control.controllers.auth.service_accounts import create_default_account
 
         # The first pod of a new namespace may come before the controller has created the account. The caller
-        # may have no right to create it. `guarded` returns a store that writes as the master itself, and adds
-        # the preconditions `guards` to each write.
+        # may have no right to create it. `guarded` returns a store that writes as the master itself, and
+        # `guards` would be extra preconditions for each write.
         store_without_caller_checks = self._objects.guarded(guards=())
         await create_default_account(store_without_caller_checks, namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)

@@ -23,7 +23,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 log = get_logger("agents")
 
 # In a large cluster, the pause after each confirmation, so that the next one serves many heartbeats.
-GATHER_SECONDS: Final = 0.1
+BATCH_PAUSE_SECONDS: Final = 0.1
 
 
 class LeaseRenewer:
@@ -34,11 +34,11 @@ class LeaseRenewer:
 
     Args:
         confirm: raises an ApiError unless this master is the leader.
-        pace: returns the settings for the cluster's current size: the wanted `lease_extension_ms`, and
-            whether the cluster `is_large`.
+        pace: returns the timing settings for the cluster's current size, which include the wanted
+            `lease_extension_ms`, and whether the cluster `is_large`.
         extend: records the wanted extension, in milliseconds, in the store, and returns the extension to send
-            to the agents. A later leader must know how long leases can last, so agents never get more than is
-            recorded. If the write fails, the result is therefore limited to the previously recorded value.
+            to the agents. If the write fails, it returns no more than the value that was recorded before,
+            because a later leader reads that record to learn how long leases can last.
     """
 
     def __init__(
@@ -83,4 +83,4 @@ class LeaseRenewer:
                     heard = agent.Heard(asked_ns=asked_ns, extension_ms=extension_ms)
                     outbox.send(agent.MasterMessage(heard=heard))
             if self._pace().is_large:
-                await asyncio.sleep(GATHER_SECONDS)
+                await asyncio.sleep(BATCH_PAUSE_SECONDS)

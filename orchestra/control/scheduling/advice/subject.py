@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 # A function that changes a pod's spec in place.
 SpecEdit: TypeAlias = Callable[[core.PodSpec], None]
 
-# The simulated value of the revision hash label, for the pods of an edited template.
+# The value of the revision hash label in the pods that `SchedulingSubject.edited` creates for a rollout.
 _NEXT_REVISION: Final = "next"
-_DRAFT: Final = "draft/"
+_DRAFT_UID_PREFIX: Final = "draft/"
 
 
 class ReplacementOrder(Enum):
@@ -112,6 +112,7 @@ class SchedulingSubject:
         edited_pods = [_edited_pod(pod, edits, rolls=self.rolls) for pod in (*self.waiting, *replaced)]
         if not self.rolls:
             return replace(self, waiting=edited_pods)
+        # In a rollout, the edited pods replace all current pods, including those that still wait for a node.
         return replace(
             self, placed=(), waiting=edited_pods, outdated=(*self.outdated, *self.waiting, *replaced)
         )
@@ -119,12 +120,12 @@ class SchedulingSubject:
 
 def draft_uid(name: str) -> str:
     """Returns the uid for a draft, from a name that is unique to the draft."""
-    return f"{_DRAFT}{name}"
+    return f"{_DRAFT_UID_PREFIX}{name}"
 
 
 def is_draft(obj: ApiObject) -> bool:
     """Whether a pod or a claim exists only in the simulation."""
-    return bool(obj.metadata.uid.startswith(_DRAFT))
+    return bool(obj.metadata.uid.startswith(_DRAFT_UID_PREFIX))
 
 
 def _node_of(pod: core.Pod) -> str:

@@ -2,7 +2,7 @@
 
 A "chain" is a sequence such as `a + b + c`, `a.f().g()` or `a ? b : c ? d : e`, and each of its operators is
 a "link". `parser.py` uses Google's library cel-cpp, which counts each link towards the depth of nesting, and
-refuses a depth above 32, far less than Kubernetes allows. So `parser.py` parses such an expression in
+refuses a depth above 32. Kubernetes accepts much longer chains. So `parser.py` parses such an expression in
 "pieces", which are complete subexpressions, and joins their trees.
 """
 
@@ -30,9 +30,9 @@ _TOKEN: Final = re.compile(
 )
 # A negative number literal, such as `-1`. It does not match `-1u`, where the minus sign is an operator.
 _NEGATIVE_NUMBER: Final = re.compile(r"-\s*+\.?\d\w*+(?<![uU])")
-# The precedence level of each operator, from the lowest. Links are counted only from level 1 up. An operator
-# of level 0 just ends the current chains: in `a + b && c + d`, the `&&` separates two chains of `+`. Chains
-# of `?:` are tracked separately, in `_Brackets.branches`.
+# The precedence level of each operator, from the lowest. `_Brackets.chains` counts the links of levels 1 and
+# up, and `_Brackets.branches` those of `?:`. An operator of level 0 ends all chains of higher levels: in
+# `a + b && c + d`, the `&&` separates two chains of `+`.
 _LEVELS: Final = {
     operator: level
     for level, operators in enumerate((", ? : && ||", "< <= > >= == != in", "+ -", "* / %", "."))
@@ -95,8 +95,8 @@ def find_pieces(text: str) -> Iterator[Span]:
             yield from bracket_stack.pop().end(offset)
         elif follows_operand and token in _LEVELS:
             yield from inner.add_operator(token, offset)
+        # A `?` that follows no operand is skipped. It marks an optional field or element, as in `a.?b`.
         elif token != "?":
-            # A `?` that follows no operand belongs to the syntax of optionals, as in `a.?b`, and is skipped.
             # A minus sign before a number is part of the literal. Other unary operators bind less tightly
             # than `.`: `!a.b` means `!(a.b)`, so the chain of `.` starts at `a`, not at `!`.
             is_unary = token == "!" or (token == "-" and not _NEGATIVE_NUMBER.match(text, offset))

@@ -1,7 +1,7 @@
 """Authorizes writes to CertificateSigningRequests, and signs certificates and tokens for the controllers.
 
-The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. `CALLER` holds the
-client of the current API request, with its user and the checks of its permissions.
+The admission plugins in `plugins.py` call `review_request` and `require_for_signer`. `CALLER` is a context
+variable with the client of the current API request. Its `may` and `require` check the client's permissions.
 
 The masters are the control plane servers. The leading master runs the controllers, and gives those in
 `control/controllers/auth` a `MasterAuthority` to sign with. The masters sign only for the signerName
@@ -43,7 +43,7 @@ async def review_request(
 ) -> str:
     """Checks a write to a CertificateSigningRequest, and records the caller in a new one.
 
-    Returns why the write is refused, or "" if it is not. Raises: Denied.
+    Returns why the write is refused, or "" if it is not. Raises: Denied if the caller lacks a permission.
     """
     caller = CALLER.get()
     spec = new.spec
@@ -85,7 +85,7 @@ async def require_for_signer(verb: str, signer: str) -> None:
 
 
 class MasterAuthority:
-    """The cluster's certificate authority and token signer. It implements the Protocol `Authority`.
+    """The cluster's certificate authority and token signer.
 
     Unlike Kubernetes, Orchestra stores a record, a `Credential`, for each client certificate that it accepts.
     `cache` holds these records, and the cluster's keys. A cluster has several CAs after a CA rotation, and
@@ -112,7 +112,7 @@ class MasterAuthority:
                 method()
 
     async def token_key(self) -> str:
-        """Returns the id of the key that signs new tokens. Raises: NotSupported, Unavailable."""
+        """Returns the id of the newest CA, whose key signs new tokens. Raises: NotSupported, Unavailable."""
         await self._cache.keys.wait_ready()
         return self._cache.keys.trust.authorities[-1].id
 

@@ -3,7 +3,7 @@
 The added resources are listed in the Trust record, which is the cluster's stored security configuration. A
 resource is named as PLURAL.GROUP, such as `deployments.apps`, and `*.GROUP` means all resources of a group.
 
-Objects are kept in an etcd-like key-value store, where all keys of a kind begin with its `prefix`. This
+Objects are kept in an etcd-like key-value store, where the keys of one kind's objects share a prefix. This
 module computes the prefixes under which `encrypted_store.py` encrypts the values, and does no I/O itself.
 """
 

@@ -20,7 +20,7 @@ ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 # A watch sends its events in batches of about this weight. All events of one revision go into the same batch.
 BATCH_BYTES: Final = 128 * 1024
 # The limit on the total weight of the events in a `CachingEventFactory`.
-SHARED_BYTES: Final = 1 << 20
+CACHE_BYTES_MAX: Final = 1 << 20
 # The fixed overhead that is added to the size of the stored object to get an event's weight.
 EVENT_BYTES: Final = 256
 
@@ -60,7 +60,7 @@ class ObjectEvent(Generic[ObjectT_co]):
         # encoding, so that watchers with the same encoding share the work.
         self.forms: dict[Hashable, bytes] = {}
         # For a custom resource: caches copies of this event whose object is converted to another API version.
-        # The key is `Resource.serial`, a number that identifies that API version of the custom resource.
+        # The key is that version's `Resource.serial`, a number that changes when the CRD is edited.
         self.versions: dict[int, ObjectEvent] | None = None
         self._kind = kind
         self._decoder = decoder
@@ -152,6 +152,7 @@ class EventFactory:
         kv = change.kv
         before = change.prev_kv
         kind = object_filter.kind
+        # If the previous state is compacted, assume that it matched.
         matched_before = (
             lacks_previous_state(change) if before is None else object_filter.selects(before, self.decoder)
         )
@@ -170,7 +171,7 @@ class EventFactory:
 
 
 class CachingEventFactory(EventFactory):
-    """Caches events up to SHARED_BYTES, so that all watchers get the same instance and it is encoded once."""
+    """Caches recent events, so that all watchers get the same instance and it is encoded only once."""
 
     def __init__(self, decoder: ObjectDecoder) -> None:
         super().__init__(decoder)
@@ -187,7 +188,7 @@ class CachingEventFactory(EventFactory):
             self._weight += event.weight
             # Always keep three events, however large: one change can be ADDED, MODIFIED and DELETED for
             # different watchers.
-            while self._weight > SHARED_BYTES and len(self._events) > 3:
+            while self._weight > CACHE_BYTES_MAX and len(self._events) > 3:
                 self._weight -= self._events.popitem(last=False)[1].weight
         return event
 

@@ -5,9 +5,8 @@ while `/` is still the host's root, so they must not follow an image's symlinks,
 the host's files.
 
 `upper` is the directory for the container's writable layer, in which `make_upper` creates the directories
-that overlayfs needs. `node` has what the spawner has prepared once for all containers: `image_options` are
-the mount options for an overlay of an image, or "" if overlayfs cannot be used, `mount_points_layer` supplies
-the mount points that an image may lack, and `directory` is the spawner's scratch tmpfs.
+that overlayfs needs. `node` has what the spawner has prepared once for all containers. Its `image_options`
+are the mount options for an overlay of an image, or "" if overlayfs cannot be used.
 """
 
 from __future__ import annotations
@@ -48,6 +47,7 @@ def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
         _mount_without_overlay(root, layers)
         return
     make_upper(upper)
+    # `mount_points_layer` supplies the mount points that the image may lack, such as /etc/hosts.
     lower = [*_top_first(layers), node.mount_points_layer]
     # In /proc/mounts, `name` appears in the device's column.
     mount_overlay(root, lower, upper, node.image_options, name="overlay")
@@ -64,12 +64,12 @@ def mount_empty(node: NodeRootfs, pod_layer: str, upper: str) -> None:
     root = node.mount_point
     if node.image_options:
         make_upper(upper)
-        # `image_layer` is a placeholder for an image. It has only the directories /proc, /sys and /dev.
+        # Despite its name, `image_layer` comes from no image. It has only /proc, /sys and /dev.
         mount_overlay(root, [pod_layer, node.image_layer], upper, node.image_options)
     else:
         _mount_without_overlay(root, ())
-    # The "node layer" is a layer with device files, for containers whose root is the host's files. Only a
-    # spawner that runs as root can create it, and then it creates the devices in `image_layer` too.
+    # `has_node_layer` implies that the spawner can create device files, which needs root. It has then filled
+    # /dev in `image_layer`.
     has_device_files = bool(node.image_options) and node.has_node_layer
     if not has_device_files:
         # Bind-mounts devices of the host instead.
@@ -148,6 +148,7 @@ def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bo
     """
     if not node.image_options:
         return MountSpec(source=layers[0] + _APP, target=_APP, read_only=True, volume=layers[0])
+    # `node.directory` is the spawner's scratch tmpfs.
     root = f"{node.directory}/app"
     for folder in (root, upper):
         os.makedirs(folder, exist_ok=True)

@@ -22,12 +22,12 @@ class PoolObserved:
     other_user_of: Callable[[Address], str]
     # Returns whether some Service requests an address as its loadBalancerIP.
     is_requested: Callable[[Address], bool]
-    # For each IP version (4 or 6), the address that any Service was given last.
+    # For each IP version (4 or 6), the most recently assigned address of any Service.
     last_assigned: dict[int, Address]
 
 
 def needs_pool_address(service: core.Service) -> bool:
-    """Whether the Service should get an address from the pool: it is a LoadBalancer without a class."""
+    """Whether the Service needs a pool address: it has type LoadBalancer, and no loadBalancerClass."""
     return service.spec.type == "LoadBalancer" and not service.spec.loadBalancerClass
 
 

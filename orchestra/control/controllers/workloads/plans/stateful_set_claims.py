@@ -1,8 +1,8 @@
 """Builds the PersistentVolumeClaims ("claims") of a StatefulSet's pods, and decides which owners they have.
 
 The StatefulSet (the "set") deletes no claim itself. Where its persistentVolumeClaimRetentionPolicy is Delete,
-it makes itself or a pod the claim's controller, and the garbage collector deletes the claim after its last
-owner. `workloads/stateful_set_claims.py` calls these pure functions.
+the claim gets an owner reference to the set or to its pod. The garbage collector then deletes the claim once
+all its owners are gone. `workloads/stateful_set_claims.py` calls these pure functions.
 
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
@@ -42,13 +42,14 @@ def owners_of(
 
     `is_waiting` means that the set handles its pods one by one (OrderedReady), and has not got to this pod
     because another is unavailable. An unowned claim then stays unowned, and the pod does not replace the set
-    as owner. So if the pod is evicted while a scale-down is held up, its claim survives.
+    as owner. So if the pod is evicted while a scale-down is held up, the claim is not deleted with it.
     """
     current_owners = list(claim.metadata.ownerReferences)
+    # `own` has the references to the set or to the claim's pod, matched by name.
     own, others = _split_owners(owner, claim)
     uids = {owner.metadata.uid, pod.metadata.uid} if pod is not None else {owner.metadata.uid}
     if any(each.uid not in uids for each in own):
-        # It belongs to a set or a pod that is gone, so the garbage collector is about to act on it.
+        # The set or pod with that uid no longer exists. Leave the claim to the garbage collector.
         return current_owners
     if any(each.controller for each in others):
         return others
@@ -59,10 +60,10 @@ def owners_of(
     pod_may_own = has_handled_pod or any(each.kind == "Pod" for each in own)
     if pod is not None and pod_may_own and is_scaled_away and policy.whenScaled == "Delete":
         wanted = controller_reference(pod)
-    # A claim that a scale-down has left without a pod and without an owner survives the set's deletion.
     elif policy.whenDeleted == "Delete" and (has_handled_pod or own):
         wanted = controller_reference(owner)
     else:
+        # This includes an unowned claim that a scale-down has left behind. It survives the set's deletion.
         return others
     is_unchanged = [(each.uid, each.controller) for each in own] == [(wanted.uid, True)]
     return current_owners if is_unchanged else [*others, wanted]
