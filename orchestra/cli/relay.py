@@ -113,7 +113,7 @@ async def _probe(master: str, seconds: float = PROBE_TIMEOUT_SECONDS) -> str:
 class MasterRelay:
     """Accepts connections and keeps using one master for as long as it is ready.
 
-    A subclass implements `_serve`, which handles one connection.
+    A subclass implements `_serve`, which handles one connection and gets its master from `_assign_master`.
     """
 
     # Each connection takes two file descriptors, and a process may be limited to 1,024.
@@ -160,7 +160,7 @@ class MasterRelay:
     async def _check_master(self, master: str) -> None:
         """Closes the connections to a master that fails two probes, if another master is ready.
 
-        Otherwise the clients' watches would hang.
+        This makes the clients reconnect. Their watches would hang on a connection to a frozen master.
         """
         # `_probe` returns a non-empty string if it fails.
         if await _probe(master) and await _probe(master):
@@ -187,7 +187,7 @@ class MasterRelay:
         problems = dict.fromkeys(unprobed, "no answer")
 
         async def probe_until_ready(master: str) -> str:
-            """Returns the master's address once it is ready, or "" if it does not answer."""
+            """Returns the master's address once it is ready, or "" on any problem other than _NOT_READY."""
             while problem := await _probe(master, LONG_TIMEOUT_SECONDS):
                 problems[master] = problem
                 if problem != _NOT_READY:

@@ -1,7 +1,7 @@
 """The working files of a build: a scratch folder that is removed afterwards, and a cache for later builds.
 
 A build makes either a container image, or the archives from which Orchestra is installed on other machines.
-The cache has one subfolder for each kind of entry, and evicts the least recently used entries.
+The cache has one subfolder for each `kind` of cached file, and evicts the least recently used entries.
 """
 
 import contextlib

@@ -4,10 +4,10 @@
 calls `open_embedded` unless the master is configured to use etcd. The backend wraps the Raft `Member`, its
 gRPC transport to the other masters, the optional etcd-compatible API, and scheduled backups.
 
-An insecure cluster (at the stage OPEN) has no TLS, authentication or encryption of Secrets. The "gate" is the
-master's access control, and `gate.keys` is this master's copy of the cluster's cryptographic keys. "Hello" is
-the RPC with which one master asks another for its view of the cluster. A Supervisor runs named background
-tasks, and restarts those that crash.
+An insecure cluster has no TLS, authentication or encryption of Secrets. The "gate" is the master's access
+control, and `gate.keys` is this master's copy of the cluster's cryptographic keys. "Hello" is the RPC with
+which one master asks another for its view of the cluster. A Supervisor runs named background tasks, and
+restarts those that crash.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ _ETCD_API_STOP_GRACE_SECONDS = 0.5
 # An empty file in the data directory. It exists from the first step of `orchestra cluster secure` until
 # Raft's log and snapshots hold no unencrypted Secrets, so that a master that restarts finishes the cleanup.
 _UNENCRYPTED_FILES_MARKER = "plain-secrets-remain"
-# The authorization rules of the peer port: every method needs the right to connect as a Raft peer.
+# The authorization rules for calls from other masters: every method needs the right to connect as a peer.
 _PEER_RULES = {
     path_of(method): requires_right(CONNECT_PEER)
     for method in raft_v1_pb2.DESCRIPTOR.services_by_name["Peers"].methods
@@ -78,7 +78,8 @@ class EmbeddedBackend:
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
-        # Tracks whether this member cannot serve because it is cut off from the Raft leader or far behind it.
+        # Tracks whether this member is cut off from the Raft leader or far behind it. If so, the master sends
+        # its clients to other masters.
         self.contact = member.contact
         # Maintains this master's own membership: its published addresses, its promotion and its removal.
         self._own_member = OwnMember(settings, member, ask_hello)
@@ -89,6 +90,7 @@ class EmbeddedBackend:
         self.members: Members | None = Members(
             member,
             member.election,
+            # Returns what is wrong with each unhealthy member.
             conditions=self._health.conditions,
             # Returns the ids of the members to which this one has a connection.
             connected=transport.connected if transport else None,
@@ -118,7 +120,7 @@ class EmbeddedBackend:
 
     @property
     def election(self) -> LeaderElection:
-        """The election of the leading master, which follows Raft's leader."""
+        """The election of the "leading master", which runs the controllers. It follows Raft's election."""
         return self._member.election
 
     @property
@@ -188,7 +190,7 @@ class EmbeddedBackend:
         keys = self.gate.keys
         marker = self._settings.data_dir / _UNENCRYPTED_FILES_MARKER
         if self._started_insecure:
-            # Wait until `orchestra cluster secure` has begun. `trust.stage` is the progress of that command.
+            # Wait until `orchestra cluster secure` has begun. Until then, the cluster's stage is OPEN.
             await keys.wait_until(lambda: keys.trust.stage != trust_v1_pb2.OPEN)
             await asyncio.to_thread(marker.touch)
             await asyncio.to_thread(sync_directory, marker.parent)
@@ -283,7 +285,8 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
     try:
         if transport is not None:
             await transport.listen(settings.peer_listen)
-        # For a new data directory, this has the ids and the initial members. Otherwise it is None.
+        # For a new data directory, this has the cluster's id, this member's id and the initial members.
+        # Otherwise it is None.
         bootstrap = await prepare_bootstrap(settings, keys)
         if is_new:
             # Save the keys before the store is created. After a crash in between, a store without keys would
@@ -295,6 +298,7 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         if transport is not None:
             await transport.close()
         raise
+    # Until now, the responder has answered Hello without a store.
     responder.member = member
     if transport is not None:
         # A watchdog: the member calls `report_on_time` at each Raft heartbeat interval. If a call is overdue,

@@ -51,7 +51,7 @@ def _split(stored: bytes) -> tuple[bytes, bytes, bytes] | None:
 def changed_parts(old: bytes, new: bytes) -> int:
     """Returns the mask of the parts that may differ between two serialized states of an object.
 
-    The kind's fields 2 and 3 must be its spec and status. The result is ALL_PARTS for an unusual layout.
+    The message's fields 2 and 3 must be the spec and status. The result is ALL_PARTS for an unusual layout.
     """
     try:
         before = _split(old)

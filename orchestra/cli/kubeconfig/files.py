@@ -27,9 +27,9 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # The extension that marks an entry as written by Orchestra. MARK_NAME is "orchestra.dev".
 _MARK: Final = {"name": MARK_NAME, "extension": {"written-by": "orchestra config kubeconfig"}}
-# The name of the extension in which a cluster's entry keeps its Origin.
-_ORIGIN: Final = f"{MARK_NAME}/origin"
-_PARTS: Final = ("cluster", "user", "context")
+# A cluster's entry keeps its Origin in the extension of this name.
+_ORIGIN_EXTENSION: Final = f"{MARK_NAME}/origin"
+_ENTRY_TYPES: Final = ("cluster", "user", "context")
 # How long to wait for another program's lock on the file.
 _LOCK_SECONDS: Final = 5.0
 
@@ -40,8 +40,8 @@ class Origin(NamedTuple):
     # The address of a master on this machine from which new credentials can be fetched, or "". A master
     # needs no credentials from a local client that runs as root or as the same Unix user as the master.
     local_master: str = ""
-    # Orchestra's command line has a configuration file of its own, which also has contexts. This is the one
-    # from which the credentials were taken, or "".
+    # The name of the context from which the credentials were taken, or "". It is a context in the
+    # configuration file of Orchestra's command line, not in the kubeconfig.
     context: str = ""
     # The flag --direct of `orchestra config kubeconfig`. With it, the kubeconfig's server is the first
     # master, instead of a load balancer or proxy in front of all masters.
@@ -67,12 +67,12 @@ def _validated_kubeconfig(content: Any) -> dict[str, Any]:
     content = {} if content is None else content
     if not isinstance(content, dict) or content.get("kind", "Config") != "Config":
         raise ValueError("it is not a kubeconfig")
-    for part in _PARTS:
-        listed = content.get(f"{part}s") or []
+    for entry_type in _ENTRY_TYPES:
+        listed = content.get(f"{entry_type}s") or []
         if not isinstance(listed, list) or not all(
-            isinstance(each, dict) and isinstance(each.get(part) or {}, dict) for each in listed
+            isinstance(each, dict) and isinstance(each.get(entry_type) or {}, dict) for each in listed
         ):
-            raise ValueError(f"its {part}s are not a list of entries")
+            raise ValueError(f"its {entry_type}s are not a list of entries")
     return content
 
 
@@ -82,21 +82,23 @@ def _is_written_by_orchestra(value: Mapping[str, Any] | None) -> bool:
 
 
 def _with_origin(extensions: list[Any], origin: Origin) -> list[Any]:
-    others = [each for each in extensions if not (isinstance(each, dict) and each.get("name") == _ORIGIN)]
+    others = [
+        each for each in extensions if not (isinstance(each, dict) and each.get("name") == _ORIGIN_EXTENSION)
+    ]
     recorded = {
         "local-master": origin.local_master,
         "context": origin.context,
         "direct": origin.direct,
         "masters": list(origin.masters),
     }
-    return [*others, {"name": _ORIGIN, "extension": recorded}]
+    return [*others, {"name": _ORIGIN_EXTENSION, "extension": recorded}]
 
 
 def _origin_of(cluster: Mapping[str, Any]) -> Origin | None:
     for each in cluster["extensions"]:
         match each:
             case {"extension": {"local-master": str(master), "context": str(context)} as recorded} if (
-                each.get("name") == _ORIGIN
+                each.get("name") == _ORIGIN_EXTENSION
             ):
                 masters = tuple(map(str, recorded.get("masters") or ()))
                 return Origin(master, context, bool(recorded.get("direct")), masters)
@@ -116,12 +118,12 @@ def with_entries(
     if use:
         updated["current-context"] = name
     context = {"cluster": name, "user": name}
-    for part, new in (("cluster", entries.cluster), ("user", entries.user), ("context", context)):
-        listed = content.get(f"{part}s") or []
-        old = next((each.get(part) or {} for each in listed if each.get("name") == name), None)
+    for entry_type, new in (("cluster", entries.cluster), ("user", entries.user), ("context", context)):
+        listed = content.get(f"{entry_type}s") or []
+        old = next((each.get(entry_type) or {} for each in listed if each.get("name") == name), None)
         is_replaceable = _is_written_by_orchestra(old)
         if old is not None and not is_replaceable and not overwrite:
-            raise ValueError(f'it has another {part} named "{name}": add --name NAME, or --overwrite')
+            raise ValueError(f'it has another {entry_type} named "{name}": add --name NAME, or --overwrite')
         # Keep the fields that users set themselves, for example with `kubectl config set-context`.
         kept = {
             key: old[key]
@@ -129,25 +131,25 @@ def with_entries(
             if is_replaceable and old and key in old
         }
         value = {"extensions": [_MARK], **kept, **new}
-        if part == "cluster" and entries.origin is not None:
+        if entry_type == "cluster" and entries.origin is not None:
             value["extensions"] = _with_origin(value["extensions"], entries.origin)
-        if part == "context" and entries.namespace:
+        if entry_type == "context" and entries.namespace:
             value["namespace"] = entries.namespace
-        entry = {"name": name, part: value}
+        entry = {"name": name, entry_type: value}
         replaced = [entry if each.get("name") == name else each for each in listed]
-        updated[f"{part}s"] = replaced if old is not None else [*replaced, entry]
+        updated[f"{entry_type}s"] = replaced if old is not None else [*replaced, entry]
     return updated
 
 
 def without_entries(content: Any, name: str) -> dict[str, Any]:
     """Returns a kubeconfig without Orchestra's entries of this name. Raises: ValueError."""
     updated = dict(_validated_kubeconfig(content))
-    for part in _PARTS:
-        listed = updated.get(f"{part}s") or []
-        updated[f"{part}s"] = [
+    for entry_type in _ENTRY_TYPES:
+        listed = updated.get(f"{entry_type}s") or []
+        updated[f"{entry_type}s"] = [
             each
             for each in listed
-            if each.get("name") != name or not _is_written_by_orchestra(each.get(part))
+            if each.get("name") != name or not _is_written_by_orchestra(each.get(entry_type))
         ]
     if updated.get("current-context") == name and all(
         each.get("name") != name for each in updated["contexts"]

@@ -91,8 +91,8 @@ def paths_to_probe(hosts: Sequence[ExaminedHost]) -> list[ProbePath]:
     """
     with_address = [index for index, host in enumerate(hosts) if host.address]
     masters = [index for index in with_address if MASTER in hosts[index].purpose.roles]
-    # Pods on different nodes may talk through a VXLAN tunnel. A node whose agent has --network=host needs
-    # none, because all its pods use the node's own IP address.
+    # Pods on different nodes talk through a VXLAN tunnel in some networks (see `_needs_tunnel`). A node whose
+    # agent has --network=host never needs one, because all its pods use the node's own IP address.
     nodes = [index for index in with_address if hosts[index].purpose.has_pod_network]
     paths = []
     # Every host calls the API of every master.
@@ -140,4 +140,5 @@ def _needs_tunnel(host: ExaminedHost, other: ExaminedHost) -> bool:
         address = IPv4Address(other.address)
     except ValueError:
         return False
+    # `facts.networks` are the subnets that the host reaches without a router.
     return not any(address in network for network in host.facts.networks)

@@ -62,10 +62,10 @@ _KindOrResourceT = TypeVar("_KindOrResourceT", Kind, "Resource")
 
 
 def served_named(served: Iterable[_KindOrResourceT], word: str) -> _KindOrResourceT | None:
-    """Finds a kind by a name that a user has typed: `wd`, `widgets.example.com` or `Widget.v1.example.com`.
+    """Finds a kind by a name that a user has typed, such as `widgets.example.com` or `Widget.v1.example.com`.
 
-    As with kubectl, a prefix of the group is enough, and a short name counts only if no other name fits. Of
-    equally good matches, the first one wins. Returns None if nothing matches.
+    As with kubectl, a prefix of the group is enough, and a short name (like `po` for pods) counts only if no
+    other name fits. Of equally good matches, the first one wins. Returns None if nothing matches.
     """
     name, _, qualifier = word.partition(".")
     lowered = name.lower()
@@ -104,4 +104,5 @@ def is_custom(manifest: Any) -> bool:
 
 @cache
 def _built_in_groups() -> frozenset[str]:
+    # Event is served in two groups, and its `group` names only the core group.
     return frozenset({"events.k8s.io", *(kind.group for kind in KINDS)})

@@ -41,8 +41,8 @@ _BOOLEANS: Final = {"true": True, "t": True, "1": True, "false": False, "f": Fal
 _PROTOCOLS: Final = ("HTTP", "AUTO_HTTP", "HTTPS", "GRPC", "GRPCS")
 _VALUE_LENGTH_MAX: Final = 1024
 _PATH: Final = r"/[A-Za-z0-9._~!&'()*+,;=:@%/-]*"
-# A rewrite target: a path in which $1 to $9 refer to the groups of the path's regular expression.
-_TARGET: Final = re.compile(r"(?:/|\$[1-9])(?:[A-Za-z0-9._~!&'()*+,;=:@%/-]|\$[1-9])*")
+# A path in which $1 to $9 refer to the groups of the regular expression that has matched the request's path.
+_REWRITE_TARGET: Final = re.compile(r"(?:/|\$[1-9])(?:[A-Za-z0-9._~!&'()*+,;=:@%/-]|\$[1-9])*")
 # A redirect URL. Its groups are the scheme, the host, the port, and either $request_uri or a path.
 _URL: Final = re.compile(rf"(https?)://([a-z0-9.-]+)(?::([0-9]{{1,5}}))?(?:(/?\$request_uri)|({_PATH}))?")
 _REDIRECT_CODES: Final = ("301", "302", "303", "307", "308")
@@ -104,7 +104,7 @@ def parse_ingress_settings(annotations: Mapping[str, str]) -> IngressSettings:
         value = annotations[key].strip()
         is_nginx = domain in (_NGINX_PREFIX, _LEGACY_PREFIX)
         # Snippets are raw nginx configuration, which may restrict access. _ACCESS_CONTROL_NAMES matches the
-        # singular, "server-snippet". The plural, "server-snippets", has an effect only under nginx.org.
+        # singular, "server-snippet". The controller of nginx.org uses the plural, "server-snippets".
         if _ACCESS_CONTROL_NAMES.search(name) or (domain == "nginx.org" and name.endswith("snippets")):
             if _restricts_access(name, value):
                 unenforceable.append(key)
@@ -114,15 +114,15 @@ def parse_ingress_settings(annotations: Mapping[str, str]) -> IngressSettings:
             ignored.append(key)
     if unenforceable:
         settings.refusals.append(
-            f"Orchestra cannot enforce {_name_annotations(unenforceable)}, and would leave the application "
+            f"Orchestra cannot enforce {_annotations_phrase(unenforceable)}, and would leave the application "
             "open. Remove what you do not need, or use another ingress controller"
         )
     if ignored:
-        settings.warnings.append(f"Orchestra ignores {_name_annotations(ignored)}")
+        settings.warnings.append(f"Orchestra ignores {_annotations_phrase(ignored)}")
     return settings
 
 
-def _name_annotations(keys: list[str]) -> str:
+def _annotations_phrase(keys: list[str]) -> str:
     """Names up to five annotations for a message."""
     noun = "annotations" if len(keys) > 1 else "annotation"
     more = f" and {len(keys) - 5} more" if len(keys) > 5 else ""
@@ -238,7 +238,7 @@ def _set_canary(settings: IngressSettings, value: str) -> None:
 _PARSERS: Final[Mapping[str, Callable[[IngressSettings, str], None]]] = {
     "use-regex": _setter("use_regex", _parse_boolean),
     "rewrite-target": _setter(
-        "rewrite_target", _pattern_parser(_TARGET, "a path, in which $1 to $9 may stand")
+        "rewrite_target", _pattern_parser(_REWRITE_TARGET, "a path, in which $1 to $9 may stand")
     ),
     "ssl-redirect": _setter("ssl_redirect", _parse_boolean),
     "force-ssl-redirect": _setter("force_ssl_redirect", _parse_boolean),

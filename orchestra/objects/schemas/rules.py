@@ -35,8 +35,8 @@ _STEPS_PER_RULE: Final = 4
 
 # A (node, new value, old value). A failed rule is ratcheted only if these two values are equal. Normally they
 # are the versions of the value that the rule checks. If that has no old version, as with an item of an atomic
-# list, its nearest ancestor that has one is used instead, here the list. The root object is never used. If
-# there is nothing to compare, this is None, and the failure is not ratcheted.
+# list, its nearest ancestor below the root that has one is used instead, here the list. If there is no such
+# ancestor, or the rule is on the root, this is None, and the failure is not ratcheted.
 _Correlated: TypeAlias = tuple[SchemaNode, Any, Any] | None
 
 

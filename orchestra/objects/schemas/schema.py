@@ -64,9 +64,9 @@ class CustomSchema:
     def prune(self, obj: dict[str, Any]) -> list[FieldProblem]:
         """Removes unknown fields and disallowed nulls in place, and converts floats such as 1.0 to integers.
 
-        Returns the unknown fields (reason FieldValueUnknown, with a suggestion in the message), and malformed
-        fields of embedded resources (FieldValueTypeInvalid). Malformed fields are removed too, but the caller
-        must then reject the write.
+        Returns the unknown fields (reason FieldValueUnknown, perhaps with a "did you mean" hint), and
+        malformed fields of embedded resources (FieldValueTypeInvalid). Malformed fields are removed too, but
+        the caller must then reject the write.
         """
         pruner = Pruner(quiet=False)
         # `link` is the value's path for error messages, and None at the root. `preserves_unknown` is

@@ -2,8 +2,6 @@
 
 A Job runs pods until a given number of them have succeeded. The base class in `strategy.py` documents each
 attribute and hook of a strategy.
-
-Syntax checks, such as `names.label_value`, return an error message, or None if the text is valid.
 """
 
 from collections.abc import Iterator, Sequence
@@ -69,7 +67,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         spec = obj.spec
         if not spec.HasField("parallelism"):
             spec.parallelism = 1
-            # `set_if_absent` sets an integer or boolean field only if it is absent, so 0 and false stay.
+            # `set_if_absent` keeps an explicit 0 or false, whereas `set_if_empty` replaces an explicit "".
             set_if_absent(spec, "completions", 1)
         set_if_absent(
             spec, "backoffLimit", _NO_LIMIT if spec.HasField("backoffLimitPerIndex") else _BACKOFF_LIMIT
@@ -101,6 +99,7 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
 
         name = obj.metadata.name
         if len(name) > names.LABEL_LENGTH_MAX:
+            # `names.label_value` returns an error message or None, and `check` records the message.
             errors.check("metadata.name", name, names.label_value)
         elif jobs.is_indexed(obj.spec):
             host = f"{name}-{max(obj.spec.completions - 1, 0)}"
@@ -133,7 +132,6 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
             f"{obj.status.succeeded}/{total}",
             _duration_text(obj, now_ns),
             age(obj.metadata, now_ns),
-            # The cells CONTAINERS and IMAGES.
             *container_cells(spec.template.spec.containers),
             selector_text(spec.selector),
         ]

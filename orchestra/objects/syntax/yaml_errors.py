@@ -23,7 +23,7 @@ _EXPLANATIONS = {
     "could not find expected ':'": 'a key without ":", or a text that needs quotes',
     "found unexpected end of stream": "the text ends inside a quoted string",
     "did not find expected <document start>": "the indentation does not fit the lines above",
-    # Only newer versions of libyaml have this error. DEPTH_MAX is Orchestra's own limit for nesting.
+    # Only newer versions of libyaml have this error. The message names the depth that Orchestra accepts.
     "exceeded maximum nesting depth": f"nested more than {DEPTH_MAX} levels deep",
 }
 _COMMENT = re.compile(r"\s*(//|/\*)")

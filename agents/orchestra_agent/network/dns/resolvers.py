@@ -41,8 +41,8 @@ class Resolvers:
         self._resolvers: dict[Resolver, float] = {}
         # The machine's search domains. Pods inherit them, and append them to the names that they look up.
         self.search_domains: list[Name] = []
-        # How many replies the resolvers have sent, including errors. `forwarder.py` compares two readings to
-        # tell whether any resolver still responds.
+        # How many replies the resolvers have sent, including errors. While it grows, `forwarder.py` knows
+        # that some resolver still responds.
         self.reply_count = 0
 
     def reload(self) -> bool:
@@ -82,8 +82,8 @@ class Resolvers:
             log.warning("ignoring a nameserver that is no IP address", file=self._path, nameserver=host)
             return None
         family, *_, address = found[0]
-        # A nameserver at this server's own IP address is this server, whichever port it is bound to:
-        # nftables redirects port 53 of that address to it.
+        # Port 53 of `own_address` always leads to this server. If the server listens on another port,
+        # nftables redirects port 53 to that one.
         return None if address[0] == self._own_address else Resolver(family, address)
 
     async def ask(self, question: DnsQuestion) -> ResolverReply | None:

@@ -6,11 +6,12 @@ ipBlocks. A *class* is the set of peers that an address belongs to, and has a nu
 
 A peer is usually identified by a string. The exception is an egress rule with a named port, such as `http`,
 which may be 80 in one destination pod and 8080 in another. These destination pods are a *target group*, and
-the rule stores the group's id in place of a peer and a port. The pods with port 80 are then the peer
-(id, "TCP", 80), and the others are the peer (id, "TCP", 8080).
+the rule has only the group's id. The group is split into one peer for each port number, identified by a
+tuple: here (id, "TCP", 80) and (id, "TCP", 8080). The rule allows each of these peers its own port.
 
-Pods with the same policies and named ports share a *profile*. Its result is a *row*, which has the allowed
-ports for each class. `model.py` writes it into the node's nftables table. This module does no I/O.
+Pods with the same policies and named ports share a *profile*. The allowed ports form a matrix, with a *row*
+for each profile and a column for each class. This module computes one row, and does no I/O. `model.py` writes
+the rows into the node's nftables table.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -26,11 +27,11 @@ CLASSES_MAX: Final = 20_000
 ELEMENTS_MAX: Final = 200_000
 # Limits the CPU time of one `update`. A step is to look up one set of ports, or to merge one port range.
 _STEPS_MAX: Final = 4_000_000
-# A port range counts as this many elements, because the time that the kernel needs to install ranges grows
-# with the square of their number.
+# A port range that nftables stores as a range counts as this many elements, because the time that the kernel
+# needs to install ranges grows with the square of their number.
 _RANGE_WEIGHT: Final = 40
 # A value of `AccessProfile.refusal`. "They" are the pod's NetworkPolicies.
-_TOO_MANY: Final = "they combine too many different peers with different ports"
+_TOO_MANY_COMBINATIONS: Final = "they combine too many different peers with different ports"
 
 # The allowed ports by the number of a class. A class without any has no entry. A row is replaced, never
 # modified.
@@ -47,9 +48,9 @@ class AccessProfile:
     `pod` has the policies that select these pods, and the numbers of the pods' named container ports.
     `direction` is "ingress" or "egress".
 
-    `refused_ranges` are the ipBlock peers that were left out of all classes, because the number of overlaps
-    between the ipBlocks on this node would exceed OVERLAPS_MAX. If a rule names such a peer, the profile
-    allows no traffic at all.
+    `refused_ranges` are the ipBlock peers that belong to no class, because the ipBlocks of this node's
+    policies overlap each other too often (OVERLAPS_MAX). If a rule names such a peer, the profile allows no
+    traffic at all.
     """
 
     def __init__(self, pod: PodPolicies, direction: str, refused_ranges: Collection[str]) -> None:
@@ -113,7 +114,7 @@ class AccessProfile:
             raise _TooLarge(f"they tell more than {CLASSES_MAX:,} kinds of peers apart")
         port_sets = frozenset(row.values())
         if not port_sets <= self.port_sets and sum(map(_weight, port_sets)) > ELEMENTS_MAX:
-            raise _TooLarge(_TOO_MANY)
+            raise _TooLarge(_TOO_MANY_COMBINATIONS)
         self.row = row
         self.port_sets = port_sets
 
@@ -128,7 +129,7 @@ class AccessProfile:
         parts = frozenset(port_sets)
         self._steps += len(port_sets) + (0 if parts in merged else sum(map(len, parts)))
         if self._steps > _STEPS_MAX:
-            raise _TooLarge(_TOO_MANY)
+            raise _TooLarge(_TOO_MANY_COMBINATIONS)
         if parts not in merged:
             merged[parts] = _union(parts)
         return merged[parts]

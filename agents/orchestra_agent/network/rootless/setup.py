@@ -2,7 +2,7 @@
 
 The command `orchestra agent` calls `enter_namespaces` before anything else. The agent enters the user
 namespace, but stays in the machine's network. Its pod network is in a separate network namespace, which it
-shares with the user's other agents of the same cluster.
+may share with other agents of the same user (see `_network_id`).
 
 A helper process, the holder (`namespace_holder.py`), keeps both namespaces alive and passes them to each
 agent over an abstract Unix socket. An agent that finds no holder starts one.
@@ -86,7 +86,7 @@ def enter_namespaces(settings: AgentSettings) -> None:
         return
     netns.pod_network.unavailable_reason = rootless.why_no_network()
     if netns.pod_network.unavailable_reason or settings.network == HOST:
-        # There will be no pod network (with HOST, pods share the machine's network), so no holder is needed.
+        # Without a pod network, no holder is needed. With --network=host, pods use the machine's network.
         # This joins the user namespace of this agent's spawner if one is running, and otherwise creates one.
         user_namespace.enter_for(settings.data_dir)
         return
@@ -172,7 +172,7 @@ def _start_holder(connection: socket.socket) -> None:
         if not _is_in_user_namespace():
             with open(user_namespace.create(), "rb", buffering=0) as namespace:
                 user_namespace.enter(namespace.fileno())
-        # `is_rootless` means that this agent already has the network namespace open, from an earlier holder.
+        # An agent that is restarting its holder has the network namespace open already (`is_rootless`).
         network_fd = os.dup(netns.pod_network.fd) if netns.pod_network.is_rootless else netns.create()
         try:
             fds = (listener.fileno(), network_fd)
@@ -182,8 +182,8 @@ def _start_holder(connection: socket.socket) -> None:
                 # This argument makes the holder forward the machine's UDP port for VXLAN into the namespace.
                 argv.append(_TUNNEL)
             null = subprocess.DEVNULL
-            # The holder outlives this agent, so it must not keep the agent's output open. The call returns as
-            # soon as the holder has forked.
+            # The holder outlives this agent, so it must not inherit the agent's stdout and stderr. The call
+            # returns as soon as the holder has forked.
             subprocess.call(argv, stdin=null, stdout=null, stderr=null, pass_fds=fds, start_new_session=True)
         finally:
             os.close(network_fd)
@@ -203,6 +203,7 @@ def _adopt_namespaces(message: str, user_fd: int, network_fd: int) -> None:
         if not _is_in_user_namespace():
             user_namespace.enter(user_fd)
         pod_network = netns.pod_network
+        # `is_rootless` is true once `pod_network.fd` is set, which this function does at its first success.
         # An agent cannot switch to other namespaces, because its pods are in the old ones.
         if not user_namespace.is_current(user_fd) or (
             pod_network.is_rootless and not os.path.sameopenfile(network_fd, pod_network.fd)

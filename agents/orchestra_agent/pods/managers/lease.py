@@ -1,11 +1,11 @@
 """Enforces the node's lease, which fences pods that must never run on two nodes at once.
 
-The lease is the promise of the masters (the control plane) not to start this node's pods elsewhere until a
-certain time. It is not a Kubernetes Lease object. A pod with the annotation `orchestra.dev/at-most-one` is
-"leased": it runs only while the node holds the lease.
+A pod with the annotation `orchestra.dev/at-most-one: "true"` is "leased": it runs only while its node holds
+the lease. The lease is the promise of the masters (the control plane) not to start the node's leased pods
+elsewhere until a certain time. It is not a Kubernetes Lease object.
 
-Each heartbeat that a master acknowledges renews the lease. Shortly before it expires, the node agent stops
-the leased pods gracefully. When it expires, the master may replace the pods on other nodes.
+Once the node agent has requested a lease, each heartbeat that a master acknowledges renews it. When only a
+third of its duration is left, the agent stops the leased pods gracefully.
 
 Containers are started by the *spawner*, a process that keeps running if the agent dies. The agent calls it
 through `Runtime`. At the expiry, the spawner kills any leased pod that is left. Times are by CLOCK_BOOTTIME.
@@ -76,7 +76,6 @@ class NodeLease:
                 # This increments `version`, and so wakes `wait_until_held`.
                 registration.notify()
                 continue
-            # The graceful stop begins when a third of the lease's duration is left.
             left_s = (registration.stop_at_ns(self._enforced_ns) - registration.now()) / NS_PER_SECOND
             leased_workers = [worker for worker in self._registry if worker.leased]
             if leased_workers and not registration.lease_wanted:

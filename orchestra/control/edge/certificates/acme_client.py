@@ -7,8 +7,8 @@ library makes blocking calls, and because the library's memory is freed when tha
 Each call is one line of JSON on the child's standard input, and its answer is one line on the child's
 standard output.
 
-The error messages here continue a sentence that the caller begins with "cannot use the authority NAME: ". So
-"it" in a message is the ACME server, and "its client" is the child process.
+The caller prefixes the error messages with "cannot use the authority NAME: ", where NAME is the certificate
+authority's ACME server. So "it" in a message is that server, and "its client" is the child process.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ class AcmeError(Exception):
 
     status: the HTTP status of the server's last response, or 0.
     retry_after: the seconds from that response's Retry-After, or 0.
-    is_over: the order has ended without a certificate, and cannot be resumed.
+    is_over: the ACME order has ended without a certificate, and cannot be resumed.
     hosts: maps each host name that has caused the order to fail to its error message.
     """
 

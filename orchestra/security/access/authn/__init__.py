@@ -5,6 +5,6 @@ call impersonates. `local_callers.py` recognizes callers on the API server's own
 credentials: root, and the Unix user that the API server runs as.
 
 Unlike Kubernetes, Orchestra keeps a record of each credential of a user or node in the cluster's key-value
-store. `credential_cache.py` caches these records. `credentials.py` issues and revokes credentials, and
-`browser_sessions.py` does so for logins to Orchestra's web dashboard.
+store, so that the credential can be revoked. `credential_cache.py` caches these records. `credentials.py`
+issues and revokes credentials, and `browser_sessions.py` does so for logins to Orchestra's web dashboard.
 """

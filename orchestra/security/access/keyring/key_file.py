@@ -1,7 +1,7 @@
-"""Reads and writes a master's key file, with its own private key and the keys that all masters share.
+"""Reads and writes a master's key file, with the master's private key and the keys that all masters share.
 
 A master is a control plane server. The shared keys sign certificates and ServiceAccount tokens, and encrypt
-Secrets. The file is a SHA-256 digest followed by the `MasterKeys` message that it covers. A master has no key
+Secrets. The file is a serialized `MasterKeys` message, preceded by its SHA-256 digest. A master has no key
 file if its cluster runs without authentication and authorization. A backup of the cluster has its keys in a
 separate file of the same format. All functions do blocking I/O.
 """

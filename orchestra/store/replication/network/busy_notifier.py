@@ -2,9 +2,9 @@
 
 Each master (control plane server) is a member of one Raft group, and the other members are its peers. A
 thread notices that the loop is late, and calls the RPC `Busy` on a peer. A follower that gets this call
-starts no election, and a leader counts the caller as active. The call only restarts the peer's timers, and
-has none of a heartbeat's other effects. A real failure is still detected: a process that is dead, frozen or
-partitioned makes no such calls, and if only the loop hangs, the calls stop after NOTIFY_SECONDS_MAX.
+restarts its election timer. A leader counts the caller in its periodic check that a majority is active. The
+call has none of a heartbeat's other effects. A real failure is still detected: a process that is dead, frozen
+or partitioned makes no such calls, and if only the loop hangs, the calls stop after NOTIFY_SECONDS_MAX.
 
 Each `PeerLink`, the connection to one peer, has its own BusyNotifier.
 """
@@ -21,7 +21,7 @@ from orchestra.pb import raft_v1_pb2 as pb
 
 log = get_logger("peers")
 
-BUSY: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Busy"
+BUSY_RPC_PATH: Final = f"/{pb.DESCRIPTOR.services_by_name['Peers'].full_name}/Busy"
 # The loop counts as late after this long without a call of `report_on_time`. That call is due with each
 # heartbeat, every 0.1 s, and an election may begin after 0.5 s without a heartbeat.
 LATE_SECONDS: Final = 0.18
@@ -29,7 +29,7 @@ LATE_SECONDS: Final = 0.18
 NOTIFY_SECONDS_MAX: Final = 3.0
 # The interval between calls while the loop is late.
 _REPEAT_SECONDS: Final = 0.1
-# An idle connection is closed after this long, before the peer's keepalive check would end it.
+# An idle connection is closed after this long. Nothing reads from it, so keepalive pings would go unanswered.
 _IDLE_SECONDS: Final = 1.0
 
 
@@ -90,7 +90,7 @@ class BusyNotifier:
             if self._channel is None:
                 # The two timeouts are for connecting and for the response.
                 self._channel = BlockingChannel(address, tls, (NOTIFY_SECONDS_MAX, NOTIFY_SECONDS_MAX))
-            self._channel.unary(BUSY, pb.BusyRequest(term=term).SerializeToString(), self._metadata)
+            self._channel.unary(BUSY_RPC_PATH, pb.BusyRequest(term=term).SerializeToString(), self._metadata)
             self._used_at = time.monotonic()
         except (BlockingCallError, OSError) as error:
             # The peer is busy too, is down, or runs a version without this RPC. Raft's timeouts then apply.

@@ -3,7 +3,7 @@
 A *member* is one replica of the cluster's key-value store, and `SnapshotTaker` runs as its background task.
 The "machine" is the key-value state machine. A snapshot starts from a copy-on-write copy of its state. The
 event loop encodes that copy chunk by chunk between other work, and a thread writes the chunks. The two newest
-snapshots (KEPT_SNAPSHOTS) stay on disk, and old log files are removed only once there are two.
+snapshots (KEPT_SNAPSHOTS) and the log since the older one stay on disk, in case the newer one is damaged.
 
 The Raft loop (`driver.py`) calls `SnapshotReceiver` and `LogTrimmer`. A "mark" is a snapshot's metadata: the
 index and term of the last entry that it includes, and the members at that point. `directory` manages the
@@ -28,9 +28,9 @@ from orchestra.store.replication.storage.io_thread import IoThread
 
 log = get_logger("cluster.snapshots")
 
-# A snapshot is due when the log has grown by twice the size of the last snapshot, or by this much if that is
-# less. The cap saves memory at startup, when the snapshot and the log are both loaded. If the last snapshot
-# is itself larger than the cap, the log has to grow by that snapshot's size.
+# A snapshot is due when the log has grown by twice the size of the last snapshot. This constant caps that
+# threshold, to save memory at startup, when the snapshot and the log are both loaded. But the threshold is
+# never less than the size of the last snapshot.
 _LARGE_LOG_BYTES = 256 * 1024 * 1024
 # The number of entries triggers a snapshot only when there is at least one new entry for this many bytes of
 # the last snapshot. That limits the cost of snapshots per entry, however small the entries are.
@@ -127,8 +127,8 @@ class SnapshotTaker:
     async def replace_files(self, make_dummy_write: Callable[[], Awaitable[None]]) -> None:
         """Replaces every log file and snapshot, so that none holds old values that the store has dropped.
 
-        The store drops the old values of keys in a compaction, as etcd does. The control plane then uses this
-        to get rid of Secrets that were stored unencrypted. While the disk is full, this keeps retrying.
+        The control plane calls this to remove from the disk the Secrets that were once stored unencrypted.
+        The store must have compacted their old versions already. While the disk is full, this keeps retrying.
 
         `make_dummy_write` must add an entry to the Raft log; its content does not matter. It is called before
         each snapshot, because a snapshot can only be taken if the log has grown since the previous one.
@@ -190,7 +190,7 @@ class SnapshotTaker:
 
 
 class SnapshotReceiver:
-    """Receives a snapshot from the leader: writes its chunks to disk, then replaces log and machine with it.
+    """Writes the chunks of the leader's snapshot to disk, and then replaces the log and the state machine.
 
     It receives one snapshot at a time. After a DiskFull error, call `discard` and
     `RaftCore.abandon_incoming_snapshot`.
@@ -288,8 +288,8 @@ class LogTrimmer:
     ) -> int:
         """Returns the index up to which the caller has to trim the log now, or 0 to trim nothing.
 
-        `lowest_match` is the index of the last entry that all followers have. It is None in a cluster of one
-        member, which keeps no applied entries.
+        `lowest_match` is the index of the last entry that all followers have. A follower passes its own
+        applied index. A cluster of one member passes None, and keeps no applied entries.
 
         `catch_up_state` returns the last index that all healthy followers have, and the size of a snapshot in
         bytes. A follower is healthy if the leader has recently heard from it, and its disk accepts writes.

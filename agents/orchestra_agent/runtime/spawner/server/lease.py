@@ -27,7 +27,7 @@ def remaining_s(until_ns: int) -> float:
 
 
 def timeouts(sandboxes: Iterable[Sandbox], until_ns: int) -> list[float]:
-    """Returns the seconds until `expire` has to be called, or an empty list if no pod needs the lease."""
+    """Returns a list with the seconds until `expire` is due. It is empty if no pod needs the lease."""
     needed = any(sandbox.leased and not sandbox.lease_over for sandbox in sandboxes)
     return [min(_CHECK_S, remaining_s(until_ns))] if needed else []
 
