@@ -52,10 +52,10 @@ _IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 # The start of the range that RFC 2544 sets aside for benchmarks.
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
 _CALL_TIMEOUT_SECONDS = 3.0
-# The conditions of a healthy node, except for the pod network's, which requires a pod CIDR.
+# The conditions of a healthy node. `_conditions` adds POD_NETWORK, which is true with a pod CIDR.
 _CONDITIONS = {
     **dict.fromkeys(("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable"), False),
-    # Orchestra's own conditions: the node isolates pods, and enforces resource limits and NetworkPolicies.
+    # Orchestra's own conditions: pods get Linux namespaces, and limits and NetworkPolicies are enforced.
     **dict.fromkeys(("PodsIsolated", "LimitsEnforced", POLICIES_ENFORCED), True),
 }
 
@@ -165,7 +165,7 @@ class SimulatedAgent:
             instance=self._instance,
             labels=labels,
             node_info=info,
-            # The agent implements `follow_loads`.
+            # The master may ask the agent to report pods' usage continuously; see `follow_loads`.
             follows_loads=True,
             # The master may send a pod's ServiceAccount token along with the pod.
             takes_tokens=True,
@@ -195,8 +195,8 @@ class SimulatedAgent:
 
     async def apply_updates(self, orders: wire.Orders) -> None:
         """Starts or removes pods, and takes the node's own pod CIDR. It ignores all other objects."""
-        # If the batch has a new bookmark, `begin` clears the old one and `end` stores the new one, because
-        # neither is valid while the batch is half applied.
+        # The bookmark is unset between `begin` and `end` if the batch brings a new one, because neither the
+        # old nor the new one describes a half-applied batch.
         self._bookmark.begin(orders)
         for order in orders.orders:
             changed = order.object
@@ -302,7 +302,7 @@ class SimulatedAgent:
 
         Only requests for the pods' usage are answered. The others time out.
         """
-        # The level of detail READINGS asks for each pod's CPU and memory usage, for the dashboard's charts.
+        # `measure` is empty in other requests. READINGS asks for each pod's CPU and memory usage.
         is_usage_request = order.measure.detail == metrics.READINGS
         if is_usage_request:
             stub.PushUsage(

@@ -5,8 +5,9 @@ which saves a request for most commands. The functions here take them as `custom
 each served version of each CustomResourceDefinition. A server that is too old to have custom resources
 answers that request with NotSupported.
 
-The server stores each kind in one API version, and may serve it in others too. Each other version is a "view"
-(a `Resource`). For example, `hpa.v1.autoscaling` names a view whose `stored` is the `Kind` of autoscaling/v2.
+The server stores each kind in one API version, and may serve it in others too. A `Kind` of a built-in type
+stands for the stored version. Each other version is a "view", of the class `Resource`. For example,
+`hpa.v1.autoscaling` names a view, whose attribute `stored` is the `Kind` for autoscaling/v2.
 """
 
 from collections.abc import Callable, Sequence
@@ -63,13 +64,13 @@ def _suggest_kind(word: str, custom: Sequence[Kind]) -> str:
     import difflib
 
     name, _, qualifier = word.partition(".")
-    # The word does not end in a domain such as `example.com`, so compare it with names that have no group.
     if "." not in qualifier:
+        # The word does not end in a domain such as `example.com`, so compare it with names without a group.
         known = [
             name for kind in (*KINDS, *custom) for name in (kind.plural, kind.singular, *kind.short_names)
         ]
         return next(iter(difflib.get_close_matches(word, known, n=1, cutoff=0.7)), "")
-    # Narrow the kinds down by name alone, because a long common API group makes different names look similar.
+    # First compare only the part before the dot, because a long common API group makes all names look alike.
     alike = [
         kind
         for kind in custom

@@ -115,7 +115,7 @@ def with_routes(
     same_namespace = [each for each in others if each.metadata.namespace == metadata.namespace]
     for route in routes:
         for other in others:
-            # Two Ingresses can conflict unless both name an IngressClass and the names differ.
+            # Ingresses that name different IngressClasses cannot conflict.
             if not class_of(updated) or not class_of(other) or class_of(other) == class_of(updated):
                 _check_route_is_free(route, metadata.namespace, other)
         add_route(updated, route.host, route.path, route.service, port)
@@ -180,9 +180,9 @@ async def expose_host(
     name = service.metadata.name
     routes = [IngressRoute(host, path, name, has_tls=True) for host, path in hosts_and_paths]
     others = await _list_ingresses(session, namespace)
-    # The command `orchestra up` starts a local cluster, and generates Ingresses for names under localhost.
-    # Such an Ingress is deleted below if the user now asks for all of its hosts and paths. If it stayed, it
-    # would still get their traffic, because the older of two conflicting Ingresses wins.
+    # `orchestra up` starts a local cluster, and generates Ingresses for hosts such as `web.localhost`. One of
+    # those is deleted below if the user now asks for all of its hosts and paths. If it stayed, it would still
+    # get their traffic, because the older of two conflicting Ingresses wins.
     replaced = [
         each
         for each in others
@@ -212,7 +212,7 @@ async def expose_host(
         return new, outcome
 
     if is_new:
-        # A dry run comes first, so that an Ingress that the server rejects leaves no Service behind.
+        # Try the Ingress in a dry run first, so that no Service is left behind if the server rejects it.
         await write_ingress(dry_run=True)
         if not changes.is_client_dry_run:
             service = await client.create(service, dry_run=changes.is_server_dry_run)

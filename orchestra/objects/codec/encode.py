@@ -138,11 +138,11 @@ def _new_encoder(key: tuple[Schema, _Form]) -> _Encoder:
 def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     schema, form = key
     served = form == "served"
-    # `schema.direct` maps protobuf field numbers to fields. Iterating over `schema` yields the JSON fields
-    # instead. The two differ where a sub-message is inlined, like an embedded struct in Go.
+    # `schema.direct` has the message's own fields, by protobuf field number. Iterating over `schema` yields
+    # the JSON fields, in which an inlined sub-message (an embedded struct in Go) is replaced by its fields.
     for number, field in schema.direct.items():
-        # In Kubernetes' Go structs, `omitempty` drops 0, "" and false, unless the field is a pointer.
-        # `always_written` marks the fields that Kubernetes writes even when they are unset.
+        # Kubernetes leaves out 0, "" and false (`omitempty`), with two exceptions: fields that are pointers
+        # in its Go structs, and fields that it writes even when they are unset (`always_written`).
         is_go_pointer = not field.plain
         omits_zero = served and not is_go_pointer and not field.always_written
         encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
@@ -154,8 +154,8 @@ def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
     )
 
 
-# A cache that builds a missing encoder with these two functions. The encoder can already be looked up during
-# the second, so that the encoder of a recursive message type can refer to itself.
+# A cache that builds a missing encoder. The encoder is in the cache before `_initialize_encoder` runs, so
+# that the encoder of a recursive message type can refer to itself.
 _encoders = RecursiveMemo(_new_encoder, _initialize_encoder)
 
 

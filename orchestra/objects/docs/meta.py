@@ -1,7 +1,7 @@
 """Field documentation for object metadata, label selectors and conditions.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type and then
-the name of a field. The field name "" describes the type itself.
+`orchestra explain` and the OpenAPI documents show these texts. `META_DOCS[TYPE][FIELD]` describes a field,
+and `META_DOCS[TYPE][""]` the type itself.
 """
 
 from collections.abc import Mapping

@@ -15,8 +15,8 @@ from orchestra.objects.ownership.packing import pack_of, unpacked
 def hidden_from(manager: str, keys: Iterable[str], obj: ApiObject) -> list[str]:
     """Returns the annotations among `keys` that the object has, and that no user has configured.
 
-    An annotation counts as configured if the field manager `manager` has written it, or if any manager owns
-    it through server-side apply.
+    `manager` is the client's field manager name. An annotation counts as configured if that manager has
+    written it, or if any manager owns it through server-side apply.
     """
     metadata = obj.metadata
     present = [key for key in keys if key in metadata.annotations]

@@ -14,7 +14,7 @@ from orchestra.objects.validation.field_checks import check_supported, with_path
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import storage
 
-# The boolean fields of the spec. The first four are table columns, in this order.
+# The boolean fields of the spec. `table_row` prints the first four, and depends on their order.
 _FLAGS = ("attachRequired", "podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount")
 _FS_GROUP_POLICIES = ("File", "None", "ReadWriteOnceWithFSType")
 _TOKEN_SECONDS_MIN = 600

@@ -20,13 +20,13 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
     """
     if one.spec == other.spec and bare_template(one) == bare_template(other):
         return True
-    # Unlike `==`, `same` treats an unset field as equal to 0, "" or false, unless Kubernetes tells them
-    # apart.
+    # Unlike `==`, `same` treats an unset field as equal to 0, "" or false, except where Kubernetes tells them
+    # apart, as for `runAsUser: 0`.
     return same(comparable_pod(one), comparable_pod(other))
 
 
 def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:
-    """Returns the template as a pod, with this release's defaults filled in."""
+    """Returns the template as a pod, with the defaults that the API server would give a new pod."""
     bare = bare_template(template)
     pod = core.Pod(metadata=bare.metadata, spec=bare.spec)
     set_pod_defaults(pod)

@@ -5,8 +5,8 @@ from `api/requests/outbound`, which resolves a Service to its pods and tunnels t
 agent (Orchestra's kubelet) on the pod's node. Agents are connected to the elected leader among the masters.
 
 Orchestra can scale an idle workload to zero, and starts it again when a request arrives. Such a workload is
-"asleep". Periodic background calls, such as availability checks, are marked as "routine", so that they
-neither wake a workload nor keep it awake.
+"asleep". Periodic background calls, such as the availability checks of APIServices, are marked as "routine",
+so that they neither wake a workload nor keep it awake.
 """
 
 import asyncio
@@ -68,7 +68,7 @@ def routine_calls(is_routine: bool = True) -> Iterator[None]:
 
 
 class FailureCause(Enum):
-    """The causes of a failed call. The advice to the user differs for each."""
+    """The causes of a failed call."""
 
     # The Service, or its port, does not exist.
     NO_SERVICE = auto()
@@ -96,7 +96,7 @@ class RemoteError(OrchestraError):
 
 
 class ExtensionServer(NamedTuple):
-    """An HTTPS server. Calls to equal servers share connections."""
+    """An HTTPS server. Calls share connections only if all of these fields are equal."""
 
     # The name that the server's certificate must have. Without a Service, this is also the host to connect
     # to.
@@ -147,7 +147,7 @@ class ExtensionTransport(Protocol):
     def lines(
         self, server: ExtensionServer, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Makes a GET, and yields the body's lines as they arrive, for `seconds`. Raises: RemoteError."""
+        """Makes a GET, and yields the body's lines for at most `seconds`. Raises: RemoteError."""
         ...
 
 
@@ -185,8 +185,8 @@ class ExtensionClient:
         limit: int = RESPONSE_BYTES_MAX,
     ) -> ExtensionResponse:
         """Calls `ExtensionTransport.send`, and adds the method and the URL to its errors."""
-        # The API request that has caused this call gives up its seat in API Priority and Fairness, because
-        # the other server may hang, or may call the API itself. CURRENT_FLOW_ACCOUNT holds that seat.
+        # CURRENT_FLOW_ACCOUNT belongs to the API request that has caused this call. That request gives up its
+        # seat in API Priority and Fairness, because the other server may hang, or may call the API itself.
         CURRENT_FLOW_ACCOUNT.get().release_seat()
         try:
             return await self._require_transport().send(

@@ -13,7 +13,7 @@ from orchestra.store.persistence.disk import Lock, SystemDisk, WritableFile
 
 
 class OverlayDisk(SystemDisk):
-    """Reads the real file systems but keeps all changes in memory, like an overlay file system.
+    """Reads the real files, but keeps all changes in memory.
 
     The store's start-up code writes to the data directory, for example to recover from a crash. With this
     disk, it works even on a read-only mount. Each changed file is held in memory completely.

@@ -1,9 +1,9 @@
 """Linearizable reads without log entries (ReadIndex), and the heartbeats that confirm them.
 
 The leader notes its commit index, the "read index", and broadcasts a numbered round of heartbeats. When a
-majority has answered that round, it knows that it was still the leader, and returns the index. A follower
-forwards its reads to the leader. With the setting `lease_reads`, the leader skips the round while it has a
-"lease": a confirmation so recent that no other leader can have been elected since.
+majority has answered that round, it knows that it was still the leader, and answers the read with that index.
+A follower forwards its reads to the leader. With the setting `lease_reads`, the leader skips the round while
+it has a "lease": a confirmation so recent that no other leader can have been elected since.
 
 `RaftCore`, the Raft state machine, drives these functions. The queues are in `state.reads`. On the leader, a
 read is `waiting` for the next round, and then `confirming` until a majority has answered that round. On a
@@ -33,7 +33,7 @@ from orchestra.store.raft.quorum import reached_by_majority, vote_result
 from orchestra.store.raft.state import RaftState
 
 # A follower's request ids count up from a random start, so that a late response to a request from before a
-# restart matches no new request. The start is a random 32-bit number, shifted left by 31 bits.
+# restart matches no new request. The start's upper 32 bits are random, and its lower 31 bits are 0.
 _FIRST_ID_CHOICES = 1 << 32
 _REQUEST_COUNTER_BITS = 31
 # A follower waits this many election timeouts for the leader's response.
@@ -61,7 +61,7 @@ def request_read(state: RaftState, id: int) -> None:
 
 
 def handle_read_request(state: RaftState, message: ReadRequest) -> None:
-    """Queues a follower's read on the leader, or rejects it with index 0, which stands for None."""
+    """Queues a follower's read on the leader, or rejects it. In a ReadResponse, index 0 means "ask again"."""
     reads = state.reads
     if not state.is_leader or len(reads.waiting) >= state.settings.reads_waiting_max:
         state.outbox.append(ReadResponse(state.node, message.frm, state.term, message.id, 0))

@@ -2,8 +2,8 @@
 
 A "node" is a member's id, and NO_NODE (0) means none. The "driver" is the code that runs a RaftCore and does
 its I/O; it gets its work in batches called Ready. Times are in ticks, which are calls of `RaftCore.tick`. A
-"mark" (SnapshotMark) is a snapshot's index, term and membership. Section numbers refer to the Raft paper and
-to Ongaro's thesis.
+"configuration" is the cluster's membership, and a "mark" (SnapshotMark) is a snapshot's index, term and
+configuration. Section numbers refer to the Raft paper and to Ongaro's thesis.
 
 "Lease reads" are an optional setting. A follower that answers a heartbeat promises not to vote for a while.
 As long as a majority is bound by that promise (the "lease"), the leader serves reads without contacting them.
@@ -170,12 +170,12 @@ class RaftState:
     # has the last term that it has announced, so that it announces each term only once.
     announced_term: int = 0
 
-    # Conditions that the driver sets.
+    # Flags that the driver sets.
 
-    # Whether this member's disk is full or unresponsive. It then does not campaign, and accepts no snapshot.
+    # Whether this member's disk is full or unresponsive. It then starts no election, and accepts no snapshot.
     stalled: bool = False
     # Whether the server that runs this member is still filling its informer caches. The leader's server runs
-    # the controllers, which need those caches, so a cold member lets the others campaign first.
+    # the controllers, which need those caches, so a cold member waits longer before it starts an election.
     cold: bool = False
 
     # A follower's log.
@@ -214,8 +214,8 @@ class RaftState:
     incoming_snapshot: IncomingSnapshot | None = None
     # The received chunks that the driver has to write.
     chunks: list[SnapshotChunk] = field(default_factory=list)
-    # The completely received snapshot, until the driver has installed it. `log` has already been replaced.
-    # Meanwhile this member accepts no entries, applies none, and does not campaign.
+    # The completely received snapshot, until the driver has installed it. `log` already starts from this
+    # snapshot. Meanwhile this member accepts no entries, applies none, and starts no election.
     pending_snapshot: SnapshotMark | None = None
 
     @property

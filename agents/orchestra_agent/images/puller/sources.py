@@ -38,7 +38,7 @@ class PullSource(NamedTuple):
 
     @property
     def is_masters_registry(self) -> bool:
-        """Whether the source is the masters' built-in registry."""
+        """Whether this is the masters' built-in registry. For any other, `reference` has a host filled in."""
         return not self.reference.host
 
     def explain(self, error: Exception) -> str:
@@ -73,7 +73,7 @@ def masters_source(reference: Reference, addresses: Sequence[str], tls_files: Se
 
 
 def registry_sources(
-    reference: Reference, registries: Path, secrets: Mapping[str, str], problems: list[str]
+    reference: Reference, registries_file: Path, secrets: Mapping[str, str], problems: list[str]
 ) -> Iterator[AsyncGenerator[PullSource, None]]:
     """Yields a group of sources for each mirror, and then a group for the registry itself.
 
@@ -112,4 +112,4 @@ def registry_sources(
         yield source(None)
 
     # `places` yields the mirrors of the image's registry, and then the registry itself.
-    return map(sources_at, load_registries(registries).places(reference))
+    return map(sources_at, load_registries(registries_file).places(reference))

@@ -1,7 +1,7 @@
 """Formats the names of Services as lines of a pod's /etc/hosts.
 
 Orchestra uses that file in place of cluster DNS for pods in the machine's network namespace, if cluster IPs
-do not work there. On a node that cannot give pods their own IPs, that is every pod, even without
+do not work there. A node that cannot give pods their own IPs runs all pods in that namespace, even without
 `hostNetwork`. `services.py` collects the entries, and `hosts_files.py` writes the files.
 """
 
@@ -50,7 +50,7 @@ def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSli
 def with_service_names(text: str, names: Iterable[HostsEntry], namespace: str, domain: str) -> str:
     """Returns the text of a hosts file with these names of Services in place of the earlier ones.
 
-    `namespace` is the pod's namespace, whose Services also get their short names.
+    `namespace` is the pod's, whose Services also get their short names. `domain` is like `cluster.local`.
 
     The file is rewritten in place while programs may be reading it in chunks, and they could miss a line that
     moves. So every unchanged line stays at its byte offset: a removed line is overwritten with as many

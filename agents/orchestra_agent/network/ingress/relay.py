@@ -1,8 +1,9 @@
 """Configures the relay: a second HAProxy that forwards connections to the ingress proxy on a rootless node.
 
 The ingress proxy is the HAProxy that serves Ingresses and Gateways on this node. A "front" describes one port
-that it serves, and has a name such as "nodes/443". A `DesiredConfig` is everything that the proxy should
-serve. Its `listeners` map the name of each front to that front and the addresses to bind for it.
+that it serves. For example, the front named "nodes/443" is port 443 on the nodes' own IP addresses. A
+`DesiredConfig` is everything that the proxy should serve. Its `listeners` map the name of each front to that
+front and the addresses to bind for it.
 
 If the node agent is not root, it runs the pods inside a separate network namespace. A process without root
 cannot both listen in the machine's namespace and connect to pods. So the proxy runs in the namespace that
@@ -51,8 +52,8 @@ class RelayController:
     async def apply(self, desired: DesiredConfig) -> dict[str, str]:
         """Writes the files, and reloads a running HAProxy if they have changed. Raises: ProxyError, OSError.
 
-        The result is always empty, because the relay has no routing rules. `HAProxyController.apply` returns
-        the reason for each rule or certificate that it has left out.
+        Returns the reason for each routing rule or certificate that was left out. The relay has neither, so
+        the result is always empty.
         """
         text = "".join(_configuration(desired))
         # The stamp identifies the configuration. It is the only entry of the HAProxy map file routes.map, so
@@ -76,7 +77,7 @@ class RelayController:
             return False
 
     async def is_using(self, endpoints: frozenset[Address]) -> bool:
-        """Whether a request to one of these pod addresses is in progress. The relay never connects to any."""
+        """Whether a request to one of these pod addresses is in progress. The relay never contacts pods."""
         return False
 
     async def counters(self) -> RequestCounters | None:

@@ -5,8 +5,8 @@ network. It has a `FamilyRanges` for each IP family, with the pod CIDRs of the n
 the `gateway`: the node's own address, which its pods use as their router and DNS server. This module does no
 I/O.
 
-The rules never change: policies and pods change only the elements. The first packet of a connection takes the
-same look-ups however many policies there are:
+A change of policies or pods changes only the elements, never the rules. The first packet of a connection
+takes the same look-ups however many policies there are:
 
 1. The remote address is mapped to up to three *classes*. A class is a number for a group of addresses that
    policies treat alike. The map `members` gives one class to pods that the same selectors match, and `ranges`
@@ -72,7 +72,7 @@ def number_key(number: int) -> bytes:
 
 
 def ports_number(index: int) -> int:
-    """Returns the number that identifies the set of ports with this index, which is at most 65,535.
+    """Returns the number that identifies a set of ports, made from a counter (`index`) of at most 65,535.
 
     Its four bytes are a palindrome, such as 01 02 02 01, so byte order does not matter. Versions of nft use
     different byte orders when they look the packet's priority field up in a set such as `tcp_ranges`.
@@ -92,12 +92,12 @@ def port_key(port: int) -> bytes:
 
 
 def is_range(first: int, last: int) -> bool:
-    """Returns whether a span of ports is stored as one range, rather than port by port in `ports`."""
+    """Whether the ports `first` to `last` are stored as one range, rather than one by one in `ports`."""
     return last - first + 1 >= _RANGE_MIN
 
 
 def port_elements(number: int, protocol: int, first: int, last: int) -> list[tuple[str, Element]]:
-    """Returns the (nftables set, element) pairs that add a span to the set of ports with this number."""
+    """Returns the (nftables set, element) pairs that add these ports to the set of ports `number`."""
     head = number_key(number)
     if is_range(first, last):
         return [
@@ -130,8 +130,8 @@ def empty_table(name: str, layout: NetworkLayout) -> str:
         _policy_chains(chain=INGRESS, direction=INGRESS, port="th dport", onward="passed"),
         # A packet that its source may send must still pass the ingress check of a destination on this node.
         _policy_chains(chain=EGRESS, direction=EGRESS, port="th dport", onward="arriving"),
-        # The node's DNS server is reached by DNAT to another port, so egress is checked against the original
-        # port.
+        # DNAT sends queries for port 53 to the port on which the node's DNS server really listens. Policies
+        # name port 53, so egress is checked against the original port.
         _policy_chains(chain="dns", direction=EGRESS, port="ct original proto-dst", onward="passed"),
     )
     return f"table inet {name} {{{''.join(parts)}}}"
@@ -155,9 +155,8 @@ def _sets() -> str:
     # The rate limit on new elements of the sets of drops, for each pod's device.
     set pace { type ifname; flags dynamic, timeout; timeout 1m; }
     """
-    # Each protocol has its own set of port ranges, because nft 1.0.6 cannot look a protocol up in a set that
-    # has the flag `interval`.
-    # PROTOCOL_NAMES maps the IP protocol numbers of TCP, UDP and SCTP to nft's names.
+    # TCP, UDP and SCTP each have their own set of port ranges, because nft 1.0.6 cannot look a protocol up in
+    # a set that has the flag `interval`.
     for protocol in PROTOCOL_NAMES.values():
         text += f"set {protocol}_ranges {{ type classid . inet_service; flags interval; }}\n"
     for direction in DIRECTIONS:

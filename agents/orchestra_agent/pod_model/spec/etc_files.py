@@ -130,8 +130,8 @@ def _settings_for_policy(pod: core.Pod, node: ResolvConf, dns: ClusterDns) -> Re
     if not dns.address or (pod.spec.hostNetwork and policy != "ClusterFirstWithHostNet"):
         return node
     if policy == "Default":
-        # Resolvers that the pod cannot reach are replaced by the cluster DNS server, which forwards to them.
-        # A resolv.conf without a nameserver means 127.0.0.1, so that is replaced too.
+        # A resolver that only the node can reach, such as 127.0.0.53, is replaced by the cluster DNS server,
+        # which forwards to it. A resolv.conf without a nameserver means 127.0.0.1, so that is replaced too.
         servers = [dns.address if _is_node_local(server) else server for server in node.servers]
         return ResolvConf(servers or [dns.address], node.searches, node.options)
     searches = [f"{pod.metadata.namespace}.svc.{dns.domain}", f"svc.{dns.domain}", dns.domain]

@@ -1,7 +1,7 @@
 """Lists the TCP sockets on which pods listen, to detect a Service's targetPort on which nothing listens.
 
-The control plane asks the node agent (Orchestra's kubelet) for the list with the RPC `Measure`, which
-`metering.py` serves. Source: sock_diag(7).
+The control plane asks the node agent (Orchestra's kubelet) for the list, and `metering.py` answers that
+request. Source: sock_diag(7).
 """
 
 import asyncio
@@ -68,8 +68,7 @@ def listening(diagnostics: Netlink) -> Iterator[tuple[str, int]]:
     A socket on `::` that also accepts IPv4 is yielded for both families. Raises: OSError.
     """
     for family in (socket.AF_INET, socket.AF_INET6):
-        # struct inet_diag_req_v2: the family, the protocol, no extensions, a mask of states, and no socket
-        # id.
+        # struct inet_diag_req_v2: family, protocol, no extensions, a mask of states, and no socket id.
         request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, 0, 1 << _STATE_LISTEN)
         for body in diagnostics.iter_replies(_BY_FAMILY, request, DUMP):
             port = int.from_bytes(body[_PORT], "big")

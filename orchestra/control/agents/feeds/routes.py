@@ -27,8 +27,9 @@ def _pending_marker(*, removed: bool) -> bytes:
     return agent.Orders(orders=[order]).SerializeToString()
 
 
-# While an agent has the marker, it keeps its current routes. The marker's removal follows the last piece, and
-# tells the agent that it has them all. The keys only have to differ from those of other updates.
+# The marker `routes_pending` takes the place of the routes in a snapshot while the model is incomplete. It
+# tells the agent to keep its current routes. The marker's removal follows the last piece, and tells the agent
+# that it has them all. The two strings are arbitrary outbox keys.
 _PENDING: Final[Mapping[Hashable, bytes]] = {"routes pending": _pending_marker(removed=False)}
 _COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending_marker(removed=True)}
 
@@ -41,13 +42,13 @@ class RouteFeed:
 
     def __init__(self, sessions: SessionTable) -> None:
         self._sessions = sessions
-        # Set while the model is complete. A new leader clears it, builds the model, and calls `complete`.
+        # Set while the model is complete. On a new leader, the package `edge` clears this event, builds the
+        # model, and calls `complete`.
         self.completed = asyncio.Event()
         self.completed.set()
         # Returns the encoded updates of all pieces that a node needs, by their outbox keys.
         self.pieces_for: Callable[[str], Mapping[Hashable, bytes]] = lambda node: {}
-        # Each node's last encoded ProxyReport. It is kept after the session ends, since the proxy keeps
-        # running.
+        # Each node's last encoded ProxyReport. It outlives the session, since the proxy keeps running.
         self.reports: dict[str, bytes] = {}
         # Called with a node's name when its report has changed.
         self.reported: Callable[[str], None] = lambda node: None

@@ -8,6 +8,8 @@ address is allocated exactly as long as a Service has it in its status, so no ad
 When the pool changes, its previous ranges are stored as the *former pool*, in the annotation FORMER_POOL,
 until all Services have been moved out of them. A Service with a *foreign* address, which is outside both
 pools, belongs to another controller, such as MetalLB or a cloud provider's, and is left alone.
+
+In names here, "ingress" means a Service's `status.loadBalancer.ingress`, and not an Ingress object.
 """
 
 from collections.abc import Sequence
@@ -197,7 +199,7 @@ class LoadBalancersReconciler:
         return DONE
 
     async def _forget_former_pool(self) -> None:
-        """Removes the annotation with the former pool, unless a Service still has to leave that pool."""
+        """Removes the annotation FORMER_POOL, unless a Service still has to move to the current pool."""
         default_cidr = self._cidrs.get(*_POOL_KEY)
         if default_cidr is None or FORMER_POOL not in default_cidr.metadata.annotations:
             return

@@ -1,8 +1,8 @@
 """Graceful node shutdown: decides which pods to evict from a machine that is shutting down, and when.
 
 Ordinary pods are evicted first, and critical pods (with at least the priority of system-cluster-critical)
-last. They are deleted gracefully, so that each pod leaves its Services before it stops, and is replaced on
-another node. The node lifecycle controller performs the deletions.
+last. Evicting means a graceful delete here, so that each pod leaves its Services before it stops, and is
+replaced on another node. The node lifecycle controller performs the deletions.
 
 Source: Kubernetes' documentation "Node Shutdowns", and pkg/kubelet/nodeshutdown.
 """

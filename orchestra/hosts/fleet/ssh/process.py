@@ -92,7 +92,7 @@ class SshProcess(asyncio.SubprocessProtocol):
         return process
 
     async def wait_until(self, condition: Callable[[], bool]) -> bool:
-        """Waits until a condition holds. Returns False if the process exits and its output ends first."""
+        """Waits until a condition holds. Returns False if the process and its output end before it does."""
         while not condition():
             if self._is_finished:
                 return False
@@ -117,7 +117,7 @@ class SshProcess(asyncio.SubprocessProtocol):
         self._stdin.close()
 
     async def close(self) -> None:
-        """Kills the process if it still runs, together with the ProxyCommand that it may have started."""
+        """Kills the process and its ProxyCommand if the process still runs, and closes the pipes."""
         try:
             if not self.has_exited:
                 # macOS raises PermissionError for a process group that consists only of zombies.

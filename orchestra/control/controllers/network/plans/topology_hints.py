@@ -71,8 +71,8 @@ def add_hints(endpoints: Sequence[discovery.Endpoint], zone_cpus: Mapping[str, i
     if not all(each.zone for each in ready):
         return "One or more endpoints do not have a zone specified"
     loans = _loans(Counter(each.zone for each in ready), shares, minimums)
-    for number, batch in enumerate(batches(ready, _STEP_ENDPOINTS)):
-        if number:
+    for batch_index, batch in enumerate(batches(ready, _STEP_ENDPOINTS)):
+        if batch_index:
             yield
         for endpoint in batch:
             borrowers = loans.get(endpoint.zone)

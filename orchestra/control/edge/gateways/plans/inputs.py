@@ -39,7 +39,7 @@ POOL_FACT: Final[Fact] = ("pool",)
 
 
 class ResourceRef(NamedTuple):
-    """Identifies an object. Its string form, KIND/NAMESPACE/NAME, is the object's name in the route table."""
+    """Identifies an object. The route table lists a route's rules under the string KIND/NAMESPACE/NAME."""
 
     kind: str
     namespace: str
@@ -87,7 +87,7 @@ class UnresolvedReference(Exception):
 
 
 class Relation(Generic[A, B]):
-    """A many-to-many index: each owner has a set of keys, and the owners of a key can be looked up."""
+    """A two-way index between "owners", such as objects, and their keys, such as the facts they provide."""
 
     def __init__(self) -> None:
         # The inner dictionaries serve as ordered sets.
@@ -126,6 +126,7 @@ class ClusterLookups:
     # message if the certificate is unusable, and None if the Secret does not exist.
     certificate: Callable[[str, str], "CheckedCertificate | str | None"]
     # Whether the cluster has a pool of IP addresses that Orchestra itself assigns to LoadBalancer Services.
+    # Without one, Gateways are served on the nodes' own addresses.
     has_pool: Callable[[], bool]
     # Whether this is one of the Services that Orchestra creates to expose the nodes' HTTP proxy.
     is_proxy_service: Callable[[core.Service], bool]

@@ -4,8 +4,8 @@ They correspond to Kubernetes' DefaultStorageClass, StorageObjectInUseProtection
 PersistentVolumeClaimResize.
 
 In a `Request`, `obj` is the object being written, and `existing` is the stored object that it replaces. A
-plugin's `mutate` may change the object, and its `admit` may refuse it. A `LookupPlugin` also reads other
-objects, through the cache `_lookups`.
+plugin's `mutate` may change the object, and its `admit` may refuse it. A plugin without `operations` sees
+only creates. A `LookupPlugin` also reads other objects, through the cache `_lookups`.
 """
 
 from typing import TYPE_CHECKING
