@@ -29,7 +29,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 
 log = get_logger("agent.images")
-# Further connections are closed at once. The client then tries another node, and finally the masters.
+# Connections beyond this number are closed at once. The client then tries other nodes or the masters.
 CONNECTIONS_MAX: Final = 16
 _REQUEST_BYTES_MAX: Final = 8192
 # The time from accepting a connection until its request must have presented the secret.
@@ -37,10 +37,10 @@ _REQUEST_TIMEOUT_S: Final = 3.0
 # The timeout of each single read or write on a connection.
 _SOCKET_TIMEOUT_S: Final = 10.0
 # A connection is shut down this long after it was accepted, even if its transfer still makes progress.
-_RESPONSE_TIMEOUT_S: Final = 3600.0
+_CONNECTION_LIFETIME_S: Final = 3600.0
 # How long the server stops accepting after an error, such as running out of file descriptors.
 _ACCEPT_RETRY_DELAY_S: Final = 1.0
-_TARGET: Final = re.compile(rb"/(\w+)/sha256:([0-9a-f]{64})")
+_REQUEST_PATH: Final = re.compile(rb"/(\w+)/sha256:([0-9a-f]{64})")
 _RANGE: Final = re.compile(rb"bytes=(\d{1,18})-")
 
 
@@ -101,7 +101,7 @@ class BlobServer:
             self._loop.call_later(
                 _REQUEST_TIMEOUT_S, lambda: None if authorized.is_set() else _shut_down(loop_socket)
             ),
-            self._loop.call_later(_RESPONSE_TIMEOUT_S, _shut_down, loop_socket),
+            self._loop.call_later(_CONNECTION_LIFETIME_S, _shut_down, loop_socket),
         )
 
         def clean_up(_: object) -> None:
@@ -144,7 +144,7 @@ class BlobServer:
             headers = [("Content-Length", str(length)), ("Connection", "close"), *extra_headers]
             connection.sendall(http.send(h11.Response(status_code=status, headers=headers)))
 
-        target = _TARGET.fullmatch(request.target)
+        target = _REQUEST_PATH.fullmatch(request.target)
         if request.method != b"GET" or not target or not hmac.compare_digest(target[1], self.secret.encode()):
             respond(403)
             return

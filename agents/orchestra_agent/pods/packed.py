@@ -39,7 +39,8 @@ class PackedPod:
     def unpack(self) -> PodWorker:
         """Rebuilds the pod's worker, which continues as it would after a restart of the node agent."""
         text = zlib.decompress(self._checkpoint).decode()
-        # `machine` is the state machine of the pod's lifecycle, and `backoff` has its crash-loop delays.
+        # `machine` is the state machine of the pod's lifecycle, with the saved state. `backoff` has the
+        # node's crash-loop delays.
         machine, pod, ports = checkpoint.load(text, self._context.backoff)
         pod.status.CopyFrom(self.pod_report().status)
         return new_worker(pod, self._context, machine, ports)

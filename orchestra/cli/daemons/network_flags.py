@@ -4,9 +4,9 @@
 same flags, and passes them on to the masters (control plane servers) that it starts. The argument `options`
 has an attribute with the value of each flag.
 
-A flag can also be set in a configuration file or an environment variable. The flag parser validates such a
-value with the function in `Flag.check`, so that the error can name the file or the variable. It does not call
-that function for a value from the command line. `requested_ranges` validates the values from all sources.
+A flag can also be set in a configuration file or an environment variable. The flag parser calls `Flag.check`
+only for values from those two sources, so that the error can name the file or the variable. Afterwards
+`requested_ranges` validates all values, including those from the command line.
 """
 
 from collections.abc import Callable
@@ -68,6 +68,7 @@ def requested_ranges(options: Any) -> ranges.ClusterRanges:
 def master_arguments(options: Any) -> list[str]:
     """Validates the flags, and returns those that are set as arguments for a master. Raises: UsageError."""
     requested = requested_ranges(options)
+    # In the order of FLAGS.
     values = (
         ranges.comma_separated(requested.pods),
         ranges.comma_separated(requested.services),

@@ -1,8 +1,8 @@
 """Validates custom objects against their schemas on the client side, for the CLI's dry runs.
 
 `manifest_errors.validate_locally` calls it. Validation rules in CEL are skipped: only the server evaluates
-them. A DefinedKind is a kind whose CustomResourceDefinition is among the manifests, and its `props` is the
-schema from there. `kind.served` is the kind's entry in API discovery, with its resource name and its
+them. A DefinedKind is a kind whose CustomResourceDefinition is among the manifests, and its `props` is that
+definition's schema. `kind.served` is the kind's entry in API discovery, with its resource name and its
 subresources. A ParsedObject is a custom object together with its kind.
 """
 

@@ -87,13 +87,12 @@ async def write_manifest(
     # UNKNOWN marks a field that is not in the schema, and a ParsedObject is a custom object.
     unknown = [each for each in violations if each.reason == UNKNOWN]
     if unknown and isinstance(obj, ParsedObject) and _drop_unknown(obj, manifest.node, unknown):
-        # The server has stopped validating at the unknown fields. Send the object again without them, so that
-        # the user gets all errors at once.
+        # The server has stopped validating at the unknown fields, so the object is sent again without them.
         if not loaded.is_strict:
             session.warn_all(f"Warning: {line}" for line in violation_lines(manifest, unknown))
             return await write_manifest(session, loaded, obj, write, dry_run=dry_run)
         try:
-            # A dry run, only to collect the remaining errors.
+            # With strict validation the object is rejected. This dry run only collects its remaining errors.
             await write(True)
         except Invalid as error:
             violations += error.violations
@@ -151,8 +150,8 @@ def violation_lines(manifest: ManifestObject, violations: Sequence[Violation]) -
     assert node is not None
     root_causes = [each for each in violations if not any(text in each.message for text in _CONSEQUENCES)]
     # The paths that the user probably meant by misspelled fields. If `spec.nam` is reported as unknown, with
-    # the suggestion "name", then `spec.name` is not also reported as missing. A top-level field is stored
-    # with a leading dot, as in `.spec`.
+    # the suggestion "name", then `spec.name` is not also reported as missing. In this set, the path of a
+    # top-level field has a leading dot, as in `.spec`.
     intended_paths = set()
     for each in root_causes:
         if each.reason == UNKNOWN:

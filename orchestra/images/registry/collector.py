@@ -12,7 +12,7 @@ Three rules keep it from deleting a piece that a push relies on:
 
 - A record is marked as unused a day before it is deleted. If a client asks the registry for the piece in that
   time, as a push does to skip an upload, the mark is cleared.
-- The collector's write fails if anything was pushed since it read the records.
+- The collector's transaction fails if any record was written since it read them (`unwritten_since`).
 - A file without a record is kept for longer than a push takes to write the record.
 """
 
@@ -85,8 +85,8 @@ async def collect(records: ImageRecords, pieces: ReplicatedPieces, now: int) -> 
     ops = plan(found.values(), await _used_keys(records, pieces, found, revision), now)
     for at in range(0, len(ops), RECORDS_PER_TRANSACTION):
         # A push checks that its blobs exist, and then commits its manifest. This batch may delete a blob in
-        # between. So it also writes the marker key REMOVALS_KEY, which makes that commit fail and the push
-        # check its blobs again.
+        # between. The push's commit therefore requires that the key REMOVALS_KEY was not written meanwhile.
+        # Writing it here makes such a push check its blobs again.
         batch = [*ops[at : at + RECORDS_PER_TRANSACTION], Put(REMOVALS_KEY, b"")]
         done = await records.store.commit(compare=[unwritten_since(PREFIX, revision)], ops=batch)
         if not done.succeeded:

@@ -5,7 +5,7 @@ a write to a Scale, `recording.py` converts the object's entries (its parsed met
 `to_scale`, records the write in them, and converts them back with `from_scale`.
 
 `Entries` maps an `Owner` (a field manager with its operation, API version and subresource) to a
-`ManagedEntry`: an API version, the set of owned field paths, and the time of the last change (`seconds`).
+`ManagedEntry`: an API version, the set of owned field paths, and `seconds`, the Unix time of the last change.
 
 A `WriteScope` describes a write. Its `form` is a `VersionForm`: an object that stands for one kind in one API
 version, such as Deployment in apps/v1, and converts objects between that version and the stored one.
@@ -72,7 +72,7 @@ def _replicas_path(scope: WriteScope, api_version: str) -> FieldSet:
 def _owner_in_version(version: str, owner: Owner) -> Owner:
     """Returns the same owner in another API version.
 
-    As in Kubernetes, only Update entries are kept per API version. For Apply, `api_version` is always "".
+    As in Kubernetes, a manager has one Apply entry for all versions, so that Owner's `api_version` stays "".
     """
     return owner._replace(api_version=version if owner.api_version else "")
 

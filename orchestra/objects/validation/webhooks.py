@@ -5,9 +5,10 @@ The API server calls this module for the kinds of admissionregistration.k8s.io. 
 conversion webhooks) and APIServices reuse the checks of client configurations and Service references.
 
 A `path` is a field's path in error messages, and `with_paths` pairs each item of a list with its path. Each
-function in `names` checks one syntax, and returns an error message or None. `errors.check_required` and
-`check_not_empty` add an error for a bad value, and return True for a good one. `check_supported` accepts only
-the given values, and `errors.one_of_if_set` also accepts an unset field.
+function of the module `names` checks one syntax, and returns an error message or None.
+`errors.check_required` and `check_not_empty` add an error for a bad value, and return True for a good one.
+`check_supported` accepts only the given values, and `errors.one_of_if_set` also accepts an unset field.
+`errors.unique` reports a value that is already in `seen`, and then adds it to that set.
 """
 
 from collections.abc import Iterable, Sequence
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
 FAILURE_POLICIES = ("Fail", "Ignore")
 _SELECTORS = ("namespaceSelector", "objectSelector")
 _REVIEW_VERSIONS = ("v1", "v1beta1")
-_CONDITIONS_MAX = 64
+_MATCH_CONDITIONS_MAX = 64
 _URL_FORMAT_HINT = "; desired format: https://host[/path]"
 _Webhook = admission.MutatingWebhook | admission.ValidatingWebhook
 
@@ -169,8 +170,8 @@ def validate_match_conditions(
     errors: FieldErrors, conditions: Sequence[admission.MatchCondition], path: str
 ) -> None:
     """Checks the matchConditions of a webhook or an admission policy."""
-    if len(conditions) > _CONDITIONS_MAX:
-        errors.too_many(path, len(conditions), _CONDITIONS_MAX)
+    if len(conditions) > _MATCH_CONDITIONS_MAX:
+        errors.too_many(path, len(conditions), _MATCH_CONDITIONS_MAX)
     seen = set[str]()
     for item_path, condition in with_paths(path, conditions):
         check_not_empty(errors, f"{item_path}.expression", condition.expression.strip())

@@ -160,7 +160,8 @@ def decode_membership(configuration: Configuration, *, committed: Configuration 
     learners = configuration.learners
     if committed is not None:
         # While the voters change (Raft's joint consensus), `outgoing` has the old voters, and `all_voters`
-        # both the old and the new ones. At other times `outgoing` is empty.
+        # both the old and the new ones. At other times `outgoing` is empty. So a promotion counts only once
+        # the end of its joint consensus is committed.
         committed_voters = committed.outgoing or committed.voters
         learners |= configuration.all_voters - committed_voters
     infos = {member.id: member for member in pb.Membership.FromString(configuration.context).members}

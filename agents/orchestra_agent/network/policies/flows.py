@@ -100,8 +100,8 @@ def find_forbidden(layout: NetworkLayout, model: PolicyTableModel) -> list[Connt
             socket_family = family_of(family.gateway)
             for body in conntrack.dump_entries(kernel, socket_family):
                 # After a header of four bytes, an entry has the tuples of its two directions. They have the
-                # same length, which is in the first two bytes of each. Search after them, because their
-                # addresses could contain any bytes.
+                # same length, which is in the first two bytes of each. The search for _TIME_WAIT skips the
+                # tuples' addresses, which could contain the same bytes by chance.
                 tuple_bytes = int.from_bytes(body[4:6], sys.byteorder)
                 if body.find(_TIME_WAIT, 2 * tuple_bytes) < 0:
                     flow = conntrack.decode_entry(body)
@@ -134,8 +134,8 @@ def end_forbidden(
             destination = ip_address(flow.reply_destination.host)
             ports = port_key(flow.reply_source.port) + port_key(flow.reply_destination.port)
             reply_keys.setdefault(source.version, set()).add(source.packed + destination.packed + ports)
-    # The sets are named `ended4` and `ended6`. An element is a key, followed by the type and the bytes of an
-    # optional netlink attribute. The type NOTHING omits that attribute.
+    # The sets are named `ended4` and `ended6`. In each element, `NOTHING, b""` says that the key has no value
+    # or flags attached.
     sets.commit(
         table,
         [

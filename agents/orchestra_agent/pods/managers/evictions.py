@@ -33,13 +33,13 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.pressure")
 
-# Measuring the disk usage of pods is slow. It is done at this interval, or at `pressure_interval_seconds` of
-# the settings if that is shorter. The interval is never less than the last measurement's duration times
-# _DISK_CHECK_PAUSE_FACTOR.
+# The pods' disk usage is checked against their limits at this interval, or at the settings'
+# `pressure_interval_seconds` if that is shorter.
 _DISK_CHECK_INTERVAL_S = 10.0
+# If a check is slow, the interval grows to this many times the check's duration.
 _DISK_CHECK_PAUSE_FACTOR = 100
 # DiskPressure normally lasts for `pressure_transition_seconds` after a shortage. It may end sooner once the
-# free space has reached this percentage of the eviction threshold.
+# free space is well above the eviction threshold: at 120 percent, that is 1.2 GiB for a threshold of 1 GiB.
 _RECOVERED_PERCENT = 120
 # For each condition: (its signals, (reason, message) if it is true, (reason, message) if it is false).
 _CONDITIONS = {
@@ -112,14 +112,13 @@ class EvictionManager:
 
     async def run(self) -> None:
         """Checks the node and its pods periodically, and evicts one pod at a time. It never returns."""
-        # The node's image store, or None if the node pulls no images.
-        images = self._context.images
+        image_store = self._context.images
         while True:
             await asyncio.sleep(self._context.settings.pressure_interval_seconds)
             shortages = self._shortages()
-            if images is not None and _has_disk_shortage(shortages):
+            if image_store is not None and _has_disk_shortage(shortages):
                 # Unused images are removed, until the shortage is over, before any pod is evicted.
-                for image in await images.prune(lambda: not _has_disk_shortage(self._shortages())):
+                for image in await image_store.prune(lambda: not _has_disk_shortage(self._shortages())):
                     log.warning("removed an unused image, because the disk is nearly full", image=image.id)
                 shortages = self._shortages()
             self._update_conditions(shortages)
@@ -270,7 +269,7 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
     for container in pod.spec.containers:
         # The log files of all runs are in one directory, so any run's file leads to it.
         logs = directory.log(container.name, run=1).parent
-        # In Orchestra a container may have no image. If it has no workingDir either, it works in this folder.
+        # In Orchestra a container may have no image. This folder is then its default working directory.
         work = directory.work(container.name)
         state = worker.state.container(container.name)
         # The writable layer of the container's latest run: the files that it wrote outside of volumes.

@@ -1,14 +1,14 @@
 """Reserves a port of the node for each port that a pod's containers declare.
 
-If the manifest sets a hostPort, exactly that port is reserved. For a pod with an IP address of its own, the
-caller (`network_attachment.py`) passes only such ports. But unlike Kubernetes, Orchestra also runs on nodes
-that give pods no IP addresses, where all pods use the node's network namespace. There the node agent chooses
-a free port for every other declared port, and tells the program through its PORT variable. Several nodes,
-each with its own agent, may share one machine and its ports.
+If the manifest sets a hostPort, exactly that port is reserved. For a pod with its own IP address, the caller
+(`network_attachment.py`) passes only ports with a hostPort. But unlike Kubernetes, Orchestra also runs on
+nodes that give pods no IP addresses, where all pods use the node's network namespace. There the node agent
+chooses a free port for every other declared port, and tells the program through its PORT variable. Several
+nodes, each with its own agent, may share one machine and its ports.
 
-Some programs are assumed to listen on their containerPort, whatever port the agent chooses: an image's own
-entrypoint (the container has no `command`), and a program whose `env` sets PORT to the containerPort.
-`hardcoded_port` returns the containerPort for these, and 0 for all others.
+Some programs are assumed to listen only on their containerPort, so the agent tries that port first for them:
+an image's own entrypoint (the container has no `command`), and a program whose `env` sets PORT to the
+containerPort. `hardcoded_port` returns the containerPort for these, and 0 for all others.
 
 A `HostPort` is the result for one declared port: `host_port` is the reserved port of the node, `host` is the
 manifest's hostIP, and `fixed` says whether the manifest sets a hostPort.

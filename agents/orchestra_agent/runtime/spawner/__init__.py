@@ -22,11 +22,11 @@ import fails at once. Start reading at `protocol`, then `server.daemon`, `contai
 #
 # Upgrades. An agent of another version replaces the spawner's code without ending containers: see
 # `server.reexec` and `state`. Installing a release overwrites the source files while the old agent and
-# spawner still run. Those processes import the following functions only when they need them, and so get them
-# from the new files. These functions must therefore never move or change their signatures:
+# spawner still run. Their old code can then still import the following functions, and gets them from the new
+# files. These functions must therefore never move or change their signatures:
 #
-#     main.main                      the entry point of a spawner that the old agent starts
-#     own_program.protect_at_start   keeps containers from overwriting that spawner's Python executable
+#     main.main                      the entry point, when the old agent starts a spawner
+#     own_program.protect_at_start   runs before `main`; keeps containers from overwriting Python's executable
 #     guard.sweep                    kills the containers when the old spawner has died
 #     seccomp_profiles.compiled      compiles a seccomp profile to BPF for the old spawner
 #

@@ -20,13 +20,14 @@ _PROGRESS_S: Final = 0.25
 
 
 async def run_command(
-    call: StreamCall, command: wire.ImageCommand, images: Images, why_no_images: str
+    call: StreamCall, command: wire.ImageCommand, images: Images, pull_refusal: str
 ) -> None:
     """Runs the command, and sends its response on `call`.
 
-    `why_no_images` is why this node cannot run images, such as a lack of Linux namespaces, or "" if it can.
-    A pull is refused with that reason. A prune removes all images that are not in use, and responds with the
-    list of those that it has removed. Raises: ImageFailure.
+    `pull_refusal` is the error message with which a pull is refused, or "" to allow pulls. A prune removes
+    all images that are not in use, and responds with the list of those that it has removed.
+
+    Raises: ImageFailure.
     """
     answer: pb.ImageList | pb.PullProgress | pb.RemoveResponse
     try:
@@ -38,8 +39,8 @@ async def run_command(
             case "remove":
                 await images.remove(command.remove.image)
                 answer = pb.RemoveResponse()
-            case "pull" if why_no_images:
-                raise ImageFailure(why_no_images)
+            case "pull" if pull_refusal:
+                raise ImageFailure(pull_refusal)
             case "pull":
                 answer = await _pull(call, command.pull, images)
             case _:
@@ -80,7 +81,7 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
 
 
 def _message(image: ListedImage) -> pb.Image:
-    """Converts an image to protobuf. `is_held` means in use, and `used_ns` is the Unix time of last use."""
+    """Converts an image to protobuf. `image.used_ns` is the Unix time of its last use."""
     return pb.Image(
         id=image.id,
         names=image.names,

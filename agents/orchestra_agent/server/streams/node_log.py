@@ -2,7 +2,7 @@
 
 `dispatcher.py` calls `send_node_log` for each such request. Pods may write to that folder, for example log
 shippers that mount it. So, unlike the kubelet, this module follows a symbolic link only if it leads to a
-place in the folder. For example, the links in its subfolder `containers/` lead to the log files in `pods/`.
+place in the folder, as the links from its subfolder `containers/` to the log files in `pods/` do.
 
 A `StreamCall` is the streaming gRPC call that carries the response. Its `send` sends one message with the
 given fields. READ_SIZE_BYTES is the most data in one message.
@@ -22,7 +22,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.descriptors import READ_SIZE_BYTES
 
-ENTRIES_MAX: Final = 50_000
+DIRECTORY_ENTRIES_MAX: Final = 50_000
 
 
 async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> None:
@@ -100,10 +100,12 @@ def _listing_of(fd: int) -> bytes:
     with os.scandir(fd) as entries:
         names = [
             os.fsencode(entry.name) + (b"/" if entry.is_dir(follow_symlinks=False) else b"")
-            for entry in islice(entries, ENTRIES_MAX + 1)
+            for entry in islice(entries, DIRECTORY_ENTRIES_MAX + 1)
         ]
-    if len(names) > ENTRIES_MAX:
-        raise OrchestraError(f"the directory has more than {ENTRIES_MAX} entries: name a file in it")
+    if len(names) > DIRECTORY_ENTRIES_MAX:
+        raise OrchestraError(
+            f"the directory has more than {DIRECTORY_ENTRIES_MAX} entries: name a file in it"
+        )
     return listing(names)
 
 

@@ -13,9 +13,10 @@ path in `same_as`. A TreeItem is a local file, with its `entry` and its stat res
 The two sides exchange *frames*, which are protobuf messages. The receiver begins by listing the files that it
 already has, as `entry` frames followed by an `end`. Then the sender sends these frames:
 
-- `create` replaces whatever is at a path with a new file.
-- `entry` sets a file's attributes and size, and keeps its data.
-- `block` belongs to the file of the last `create` or `entry`, and `remove` deletes a path.
+- `create` has an entry, and replaces whatever is at its path with a new file.
+- `entry` has an entry too, but only sets an existing file's attributes and size, and keeps its data.
+- `block` has data for the file of the last `create` or `entry` frame.
+- `remove` deletes a path.
 - `end` finishes the transfer, and carries the checksum of the tree.
 """
 
@@ -39,7 +40,7 @@ from orchestra_agent.volumes.copier.tree import BLOCK_HASH, TreeItem
 # A file is *settled* when its last change is at least this old. File timestamps are coarse, so a file that
 # has changed more recently may change again without getting a new timestamp.
 SETTLED_NS: Final = 2_000_000_000
-# The rounds before the pause end after this many, or once a round has sent less than `_SMALL_ROUND_BYTES`.
+# At most this many rounds run before the pause, and fewer if one sends less than `_SMALL_ROUND_BYTES`.
 _ROUNDS_MAX: Final = 4
 _SMALL_ROUND_BYTES: Final = 8 << 20
 _NO_SPACE_MESSAGE: Final = "it needs {}, and its disk can spare {} before pods are evicted"
@@ -87,6 +88,7 @@ class _Sender:
         # The block hashes of the settled files, by their `TreeItem.version`: a string of a file's inode, size
         # and times. A file's hashes are the packed (offset, digest) of each block, in the format BLOCK_HASH.
         self.hash_cache = hash_cache
+        # False if a write may leave a file's timestamps unchanged. No file then counts as settled.
         self._times_show_all_writes = not _is_in_memory(root)
         # The version of each file as the last round saw it, and whether all these files were settled.
         self._versions: list[str] = []
@@ -99,8 +101,8 @@ class _Sender:
         while frame.HasField("entry"):
             self.receiver_tree[frame.entry.path] = frame.entry
             frame = frames.receive()
-        # `frame` is now the `end` frame. Its field `room` is the receiver's free disk space, as
-        # [bytes, inodes]. Receivers of older releases leave it empty.
+        # `frame` is now the `end` frame. Its field `room` is the [bytes, inodes] that the receiver can use
+        # before its node evicts pods. Receivers of older releases leave it empty.
         self._receiver_space = list(frame.room)
 
     def check_space(self) -> None:

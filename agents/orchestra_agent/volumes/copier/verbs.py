@@ -8,10 +8,10 @@ pods mount, and the others have copies and snapshots. The verbs are:
     SEND, RECEIVE   send the folder `source` to another node, and receive a folder from one
     COPY            run a SEND and its RECEIVE on this node
     EXPORT, IMPORT  send a folder to a backup, and receive it from one
-    INSTALL         make `source` the data folder, and rename the old one to `target`. The field `task` is an
-                    idempotency key: repeating a finished INSTALL changes nothing.
+    INSTALL         rename the data folder, if any, to `target`, and make `source` the data folder. The field
+                    `task` is an idempotency key: repeating a finished INSTALL changes nothing.
     RETIRE          rename the data folder to `target`
-    REMOVE          remove `folders`
+    REMOVE          remove `folders`. The optional `target` is only a folder whose existence is reported.
     CHECK           fail if the data folder is missing
     LOOK            report whether the data folder exists
 
@@ -64,6 +64,7 @@ def run_command(
                 # the replies of a receiver whose folder is empty.
                 return _send(command, home, frames.recording(), pause)
             case CopyCommand.IMPORT:
+                # A backup is a full copy, and must be received into an empty folder.
                 home.drop_draft()
                 # The frames come from a backup. There is no sender, so this stream discards the replies.
                 _receive(command, home, frames.replaying())

@@ -26,7 +26,7 @@ def channel_arguments(keepalive: Keepalive, request_bytes_max: int) -> Arguments
         ("grpc.max_reconnect_backoff_ms", RECONNECT_MS_MAX),
         # Despite its name, this is the timeout of one attempt to connect.
         ("grpc.min_reconnect_backoff_ms", CONNECT_MS_MAX),
-        # After a lost connection the host name is resolved again, since its address may have changed.
+        # After a lost connection the host name is resolved again, but at most once in this time.
         ("grpc.dns_min_time_between_resolutions_ms", DNS_RESOLUTION_MS_MIN),
         # Channels do not share connections: a new channel must not wait for another one's back-off.
         ("grpc.use_local_subchannel_pool", 1),
@@ -61,7 +61,7 @@ def _keepalive_arguments(keepalive: Keepalive) -> Arguments:
     return [
         ("grpc.keepalive_time_ms", keepalive.interval_ms),
         ("grpc.keepalive_timeout_ms", keepalive.timeout_ms),
-        # gRPC applies this timeout to keep-alive pings too, so it must not exceed keepalive_timeout_ms.
+        # gRPC applies this timeout to keep-alive pings too, so it gets the same value.
         ("grpc.http2.ping_timeout_ms", keepalive.timeout_ms),
         ("grpc.keepalive_permit_without_calls", int(keepalive.without_calls)),
         # 0 means no limit on the number of pings that are sent without data in between.

@@ -23,7 +23,7 @@ class ZoneCapacities:
     def __init__(self, nodes: Informer[core.Node], recorder: Recorder, replan: Callable[[Key], None]) -> None:
         self._recorder = recorder
         self._replan = replan
-        # By node name: the zone and the allocatable millicores of each ready node outside the control plane.
+        # By node name: the zone and allocatable millicores of each ready node without a control-plane label.
         self._capacities: dict[str, tuple[str, int]] = {}
         # Has an entry for each Service that asks for hints. It maps an address type (IPv4 or IPv6) to the
         # reason for having no hints that was last recorded in an Event, or to "" if hints were enabled.

@@ -17,8 +17,8 @@ updated as pods come and go. The terms:
 - The "work budget" is the CPU time that the scheduler may use before it yields to the event loop. When it
   runs out, `work_budget.spend` raises DecisionPaused. The scheduler calls again later, and counting resumes.
 
-A group and a counter are linked through their tags when either is created. Placing a pod therefore updates
-only the counters that count it, and a new counter visits only the nodes of its groups.
+Each group is linked to the counters whose queries it matches. Placing a pod therefore updates only the
+counters that count it, and a new counter visits only the nodes of the groups that it counts.
 """
 
 from collections import Counter, OrderedDict
@@ -130,11 +130,12 @@ class DomainCounter:
         self.is_stale = True
 
     def refresh(self) -> None:
-        """Rebuilds the sets of nodes from `counts`. Raises: DecisionPaused."""
+        """Rebuilds the sets of nodes. Grouping the nodes into domains may raise DecisionPaused."""
         # The nodes of each domain, and under None the nodes that are in no domain.
         self._domains: Mapping[str | None, NodeSet] = {}
         if self.key == EACH_ZONE:
-            # EACH_ZONE is not a real label, so group the nodes by `domain_of`. `key` names the cached result.
+            # EACH_ZONE is not a real label, so group the nodes by `domain_of`. `partition` caches its result
+            # under `key`.
             self._domains = self._nodes.partition(key=self.key, class_of=self.domain_of)
         elif self.key != EACH_NODE:
             self._domains = self._nodes.domains(self.key)
@@ -266,7 +267,7 @@ class TopologyIndex:
             del group.counters[counter]
 
     def count(self, node: NodeView, shape: PodShape, sign: int) -> None:
-        """Adds (sign 1) or removes (sign -1) a pod."""
+        """Records that a pod was placed on a node (`sign` 1) or removed from it (`sign` -1)."""
         key = shape.namespace, shape.labels, shape.owner, shape.rules, shape.is_terminating
         group = self._groups.get(key)
         if group is None:
@@ -305,7 +306,7 @@ class TopologyIndex:
             del counter.groups[group]
 
     def without_unread_labels(self, shape: PodShape) -> PodShape:
-        """Returns the shape without the labels that cannot currently affect which nodes its pod fits.
+        """Returns the shape without the labels that no required scheduling rule currently looks at.
 
         A label is kept if its key is in the selector of one of the pod's own required rules, or of a placed
         pod's required anti-affinity term. So pods that differ only in other labels, as those of a StatefulSet

@@ -81,7 +81,7 @@ class Dispatcher(dict[tuple[type, ...], Function]):
     def choose(self, *values: Any) -> Function:
         """Returns the implementation for these arguments, and caches it.
 
-        `with_cost` wraps it so that each call counts toward Kubernetes' cost limit for CEL expressions.
+        `with_cost` wraps the implementation, so that its calls count toward Kubernetes' CEL cost limit.
         """
         kinds = [kind_of(value) for value in values]
         function = next(

@@ -3,8 +3,9 @@
 The validation of ReplicationControllers, ReplicaSets, Deployments, StatefulSets and DaemonSets calls these
 functions.
 
-A violation that is reported through `errors.lenient` rejects a write through the Kubernetes REST API. A write
-through Orchestra's own gRPC API only gets a warning, because an earlier release accepted such objects.
+A violation that is reported through `errors.lenient` rejects a write through the Kubernetes REST API, as in
+Kubernetes. A write through Orchestra's own gRPC API only gets a warning, because an earlier release of
+Orchestra accepted such objects.
 """
 
 from typing import Literal, Protocol

@@ -8,8 +8,8 @@ All endpoints of a slice have the same IP family and ports, which together are c
 
 Unlike in Kubernetes, pods without hostNetwork may also run on their node's IP address, for example if the
 node has no pod network. The node then assigns a free host port to each containerPort. It reports that port in
-`ports`, a field that Orchestra adds to a container's status. The replicas of such a workload listen on
-different ports, so most of their slices hold a single pod.
+`ports`, a field that Orchestra adds to a container's status. Such pods usually listen on different ports, so
+most of them need a slice of their own.
 
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
@@ -33,8 +33,8 @@ MANAGED_BY = "endpointslice-controller.k8s.io"
 ENDPOINTS_PER_SLICE_MAX = 100
 # The annotations that ask for topology aware routing. The first one, which is deprecated, takes precedence.
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
-# The number of pods that are read between two yields. It is lowered for a Service with many ports: resolving
-# _PORTS_AS_COSTLY_AS_POD ports for a pod is assumed to take as long as reading one more pod.
+# The number of pods that are read between two yields. It is lowered for a Service with many ports, by
+# counting each pod once more for every _PORTS_AS_COSTLY_AS_POD ports of the Service.
 _PODS_PER_STEP = 32
 _PORTS_AS_COSTLY_AS_POD = 20
 
@@ -59,8 +59,8 @@ class EndpointsObserved:
     # For an incremental plan, the uids of the pods that have changed. The slices are up to date for all other
     # pods, and `pods` has only the changed ones. None for a full plan.
     changed: Container[str] | None = None
-    # The allocatable CPU of each zone's nodes, in millicores. It is set for a Service with topology aware
-    # routing, which always gets a full plan.
+    # The allocatable CPU of each zone's nodes, in millicores, or None if it is unknown. Only a Service with
+    # topology aware routing needs it. Such a Service always gets a full plan.
     zone_cpus: Mapping[str, int] | None = None
 
 
@@ -144,7 +144,7 @@ def _endpoint_inputs(pod: core.Pod) -> tuple[object, ...]:
 
 
 def plan(observed: EndpointsObserved) -> SlicesPlan:
-    """Returns the writes that bring the slices up to date, computed without a pause."""
+    """Returns the writes that bring the slices up to date. Unlike `plan_in_steps`, it never yields."""
     return finish(plan_in_steps(observed))
 
 
@@ -189,7 +189,7 @@ def plan_in_steps(observed: EndpointsObserved) -> Steps[SlicesPlan]:
                 emptied.remove(base)
         written = _build_slice(service, base, group, endpoints)
         if observed.may_scale_to_zero:
-            # With this annotation, nodes hold new connections while the workload scales up from zero.
+            # WAKES tells nodes to hold the Service's new connections while its workload scales up from zero.
             written.metadata.annotations[WAKES] = "true"
         elif WAKES in written.metadata.annotations:
             del written.metadata.annotations[WAKES]
