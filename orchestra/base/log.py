@@ -50,13 +50,13 @@ class _Formatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         values = getattr(record, "values", None) or {}
-        fields = "".join(f" {key}={_quoted(value)}" for key, value in values.items())
+        fields = "".join(f" {key}={_quoted_if_needed(value)}" for key, value in values.items())
         name = record.name.removeprefix("orchestra.")
         line = f"{stamp}.{int(record.msecs):03d}Z {record.levelname[0]} {name}: {record.getMessage()}{fields}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 
-def _quoted(value: object) -> str:
+def _quoted_if_needed(value: object) -> str:
     text = str(value)
     return repr(text) if not text or any(c in ' "\n=' for c in text) else text
 

@@ -23,8 +23,8 @@ from orchestra.base.system.portability import open_to_read
 # base64.
 PEM_KEYS = ("certificate-authority-data", "client-certificate-data", "client-key-data")
 _CONFIG_BYTES_MAX = 1 << 20
-# An unquoted value that YAML reads as a string, unless it is one of _YAML_KEYWORDS. It begins in one of
-# these ways, none of which YAML reads as a number:
+# An unquoted value that YAML reads as a string, unless it is one of _YAML_KEYWORDS. So that it cannot be a
+# number, the value must begin in one of these ways:
 # - with a letter, as in `default`;
 # - with a digit, and later a letter that rules out a number, as in `7k2` (but not `0x1f` or `1e3`);
 # - with an IPv4 address and a port, as in `10.0.0.5:7070`.

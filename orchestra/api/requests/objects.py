@@ -4,7 +4,8 @@ This module parses selectors and resource versions, and limits the size of pages
 one master (control plane server). It also prevents two leaks: reading the old objects of a deleted namespace
 through a new one with the same name, and reading a Secret in the response to its deletion.
 
-`CALLER` is a context variable with the current request's caller, whose `may` asks the authorizer.
+`CALLER` is a context variable with the current request's caller. `caller.may(attributes)` asks the authorizer
+whether the caller may use a verb on a resource.
 """
 
 import asyncio
@@ -57,11 +58,10 @@ def parse_resource_version(resource_version: str) -> int:
 
 
 async def first_readable_revision(store: Store, attributes: Attributes, revision: int) -> int:
-    """Checks whether the caller may read the request's namespace as it was at the store's `revision`.
+    """Returns 0 if the caller may read the request's namespace as it was at the store's `revision`.
 
-    Revisions from before the namespace was created can hold the objects of a deleted namespace with the same
-    name, so reading them needs a cluster-wide permission. If the caller needs that permission and lacks it,
-    this returns the revision at which the namespace was created. Otherwise it returns 0.
+    Otherwise it returns the revision at which the namespace was created. Earlier revisions can hold the
+    objects of a deleted namespace with the same name, so reading them needs a cluster-wide permission.
     """
     caller = CALLER.get()
     if revision <= 0 or not attributes.namespace or caller.user.is_superuser:
@@ -81,7 +81,7 @@ async def first_readable_revision(store: Store, attributes: Attributes, revision
 async def check_revision_readable(
     objects: ObjectStore, verb: str, kind: Kind, namespace: str, revision: int
 ) -> None:
-    """Raises Expired if a list or a watch would read a revision from before the namespace was created."""
+    """Raises Expired if `revision` predates the namespace, unless the caller has cluster-wide permission."""
     attributes = Attributes(verb, kind.group, kind.plural, namespace if kind.namespaced else "")
     if created := await first_readable_revision(objects.store, attributes, revision):
         raise Expired(
@@ -182,7 +182,7 @@ class Watches:
 
         Raises: TooManyRequests, BadRequest.
         """
-        # The last eighth is reserved for superusers.
+        # An eighth of the maximum is reserved for superusers.
         limit = self._watches_max if CALLER.get().user.is_superuser else self._watches_max * 7 // 8
         if self.count >= limit:
             raise TooManyRequests(

@@ -1,9 +1,9 @@
 """Renders stored objects for a REST response: in full, as PartialObjectMetadata, or as a Table for kubectl.
 
 The handlers in `reading.py`, `writing.py` and `watching.py` create one `ObjectRenderer` for each request.
-`encoded` always is an object as serialized protobuf. A view is a second API version of a built-in kind that
-has its own message type, such as `autoscaling/v1`; objects are converted to it here. Custom objects (those of
-CustomResourceDefinitions) are converted between versions by the store.
+`encoded` always is an object as serialized protobuf. A view is an API version of a built-in kind whose
+message type differs from the stored one, such as the HorizontalPodAutoscaler of `autoscaling/v1`. Objects are
+converted to a view here. Custom objects (those of CustomResourceDefinitions) are converted by the store.
 
 A `RestCall` is one HTTP request. Its `resource` is the kind in the API version that the URL names, and
 `resource.stored` is that kind in the version that the store uses. Both have an attribute `message`, their
@@ -138,6 +138,7 @@ class ObjectRenderer:
         response_format = self.response_format
         kind = self._resource.stored
         if kind is CUSTOM_RESOURCE_DEFINITION:
+            # Converting a CustomResourceDefinition's OpenAPI schema from protobuf is slow.
             return response_format.media_type != formats.PROTOBUF and self.included == "Object"
         return (
             response_format.pretty
@@ -148,7 +149,7 @@ class ObjectRenderer:
     async def object_response(self, encoded: bytes, status: int = 200) -> HttpResponse:
         """Returns the response with one encoded object."""
         # `estimate_work_bytes` is like `len`, but counts extra for many small fields, which are slow to
-        # convert. Calls with the same `queue_name` run one at a time.
+        # convert. `compute_in_thread` runs the functions with the same `queue_name` one at a time.
         if estimate_work_bytes(encoded) > OFFLOAD_THRESHOLD_BYTES and (
             self.response_format.media_type != formats.PROTOBUF or self._resource.is_view
         ):

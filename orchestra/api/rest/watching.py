@@ -33,9 +33,9 @@ from orchestra.base.errors import ApiError, Expired, Unavailable
 from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
 from orchestra.store.objects import ObjectBatch, ObjectEvent, ObjectWatch
 
-# How often a watch asks the store for a bookmark.
+# How often a watch asks the store to report the revision that it has reached, in order to send a bookmark.
 BOOKMARK_SECONDS: Final = 60.0
-# The shortest time between two periodic bookmarks. A busy store sends batches without events more often.
+# The shortest time between two periodic bookmarks. A busy store reports its revision more often than that.
 _BOOKMARK_INTERVAL_SECONDS_MIN: Final = 4.0
 # A larger `timeoutSeconds` is reduced to this, which is ten years.
 _TIMEOUT_SECONDS_MAX: Final = 10 * 365 * 86_400
@@ -65,7 +65,7 @@ class WatchHandler:
         query = call.query
         if renderer.response_format.media_type == YAML:
             raise NotAcceptable(f"a watch is sent only as {formats.JSON} or {PROTOBUF}")
-        initial = _send_initial_events(call)
+        initial = _parse_send_initial_events(call)
         seconds = max(query.number("timeoutSeconds") or 0, 0) or None
         events = _EventSender(call, renderer, marks_initial_end=bool(initial))
         revision = parse_resource_version(query.text("resourceVersion"))
@@ -108,7 +108,7 @@ async def _stream(
 
 
 def _ask_for_bookmark(watch: ObjectWatch, timers: dict[str, asyncio.TimerHandle]) -> None:
-    """Asks the store for a bookmark, and schedules itself again.
+    """Asks the store for a batch, even one without events, and schedules itself again.
 
     It is not a nested function, because that would refer to itself and keep the watch in a reference cycle.
     """
@@ -126,7 +126,7 @@ class _EventSender:
         self._format = renderer.response_format._replace(pretty=False)
         # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash.
         # `resource.serial` is a number that changes with each change of a CustomResourceDefinition.
-        # `renderer.included` is how much of each object is sent: "Object", "Metadata" or "None".
+        # `renderer.included` is how much of each object is sent: "Object", "Metadata", or in a Table "None".
         self._cache_key = sys.intern(
             repr((*self._format, call.resource.api_version, call.resource.serial, renderer.included))
         )
@@ -212,6 +212,7 @@ class _EventSender:
         forms = event.forms
         key = self._cache_key
         second = b"%d" % asyncio.get_running_loop().time()
+        # The entry (key, "second") records the second in which the entry `key` was rendered.
         if forms.get((key, "second")) != second:
             forms[key] = self._encode_table(event.type, event.encoded())
             forms[key, "second"] = second
@@ -274,7 +275,7 @@ async def over_websocket(
         await socket.close()
 
 
-def _send_initial_events(call: RestCall) -> bool | None:
+def _parse_send_initial_events(call: RestCall) -> bool | None:
     """Returns the parameter `sendInitialEvents`, or None if the request lacks it. Raises: Invalid."""
     query = call.query
     field = "resourceVersionMatch"

@@ -5,7 +5,7 @@ for the images that users push. The subcommands work on nodes, through a master 
 --masters, `ls` and `rm` work on the registry instead. `save` and `load` are in `image_archives.py`.
 
 A `Session` is one run of a command, with its options, its API client and its output. `Reported` is an error
-that carries formatted lines for the user.
+whose lines are already formatted, and are printed as they are.
 """
 
 import json

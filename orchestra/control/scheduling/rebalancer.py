@@ -2,8 +2,8 @@
 
 It runs in the control plane's elected leader. A `Move` is the eviction of one pod whose replacement the
 scheduler is expected to place better. `move.owner` is the pod's ReplicaSet or ReplicationController
-(OWNER_KINDS), and a `Workload` is such an owner with its pods. The rebalancer makes at most one move in each
-interval. `algorithm/rebalancing.py` plans the moves.
+(OWNER_KINDS), and a `Workload` is such an owner with its pods. At a configurable interval, the rebalancer has
+`algorithm/rebalancing.py` plan one move, and carries it out.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ _CAUSE: Final = replace(EVICTION_API_CAUSE, message="another node suits the pod 
 # Planning yields to the event loop after this time.
 _SLICE_NS: Final = 2_000_000
 # The longest time that the next move waits for the last move's replacement pod to become ready. It is also
-# how long a workload's pods are not moved after a replacement failed to become ready on an expected node.
+# how long a workload's pods are left alone after a move of one of them did not help (`_finish_last_move`).
 _COOLDOWN_NS: Final = 3600 * NS_PER_SECOND
 # While rebalancing is turned off, the setting is read again at this interval.
 _DISABLED_POLL_SECONDS: Final = 10.0

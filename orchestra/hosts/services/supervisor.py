@@ -38,7 +38,7 @@ from orchestra.hosts.services.layout import (
 from orchestra.hosts.services.log_file import ServiceLog
 from orchestra.hosts.services.state import SupervisorState, load_state, process_identity, stop_process
 
-# The delay before a restart doubles from the first value up to the second.
+# The delay doubles with each restart, up to the maximum.
 _FIRST_RESTART_DELAY_SECONDS = 0.25
 _RESTART_DELAY_MAX_SECONDS = 10.0
 # After a child has run this long, the delay before its restart is the shortest again.
@@ -256,7 +256,8 @@ def supervisor_command(
 
     `program` is the path of the `orchestra` executable that the supervisor runs as its child.
     """
-    # Python starts without site-packages (-S), so the command adds the folder that contains `orchestra`.
+    # Python starts isolated (-I), without site-packages (-S) and without writing .pyc files (-B). To find the
+    # package `orchestra`, the command adds its parent folder to sys.path.
     code = f"import sys; sys.path.append(sys.argv[1]); from {__name__} import main; main(*sys.argv[2:])"
     packages = Path(__file__).resolve().parents[3]
     arguments = (packages, layout.role, layout.root, program, "detach" if detach else "stay", *timeouts)

@@ -1,7 +1,7 @@
 """Field documentation for CSIDrivers, CSINodes, CSIStorageCapacities and VolumeAttachments.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
-and then a field name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The outer key is the name of a protobuf
+message, and the inner key is a field name. The text under "" describes the message itself.
 """
 
 CSI_DOCS = {

@@ -26,7 +26,7 @@ def parse_amounts(quantities: Mapping[str, meta.Quantity]) -> Amounts:
 
 
 def from_integers(amounts: Mapping[str, int]) -> Amounts:
-    """Converts integer totals, such as a pod's requests, to quantities. CPU is given in millicores."""
+    """Converts totals, such as a pod's requests, from millicores (CPU), bytes or devices to quantities."""
     return {name: _quantity(name, amount) for name, amount in amounts.items()}
 
 

@@ -60,10 +60,10 @@ def _metric_texts(type_: str, source: Any, current: v2.MetricValueStatus) -> tup
     name = f"resource {source.name}{container} on pods"
     if is_average:
         return name, values
-    share = "<unknown>"
+    utilization = "<unknown>"
     if current.HasField("averageUtilization"):
-        share = f"{current.averageUtilization}% ({current.averageValue.string})"
-    return f"{name}  (as a percentage of request)", f"{share} / {target.averageUtilization}%"
+        utilization = f"{current.averageUtilization}% ({current.averageValue.string})"
+    return f"{name}  (as a percentage of request)", f"{utilization} / {target.averageUtilization}%"
 
 
 def _describe_scaling_rules(out: Description, title: str, rules: v2.HPAScalingRules) -> None:

@@ -18,8 +18,8 @@ _INDENT = "  "
 # Parsers look for a key's ":" in its first 1024 characters. A longer key is written with "?".
 _KEY_LENGTH_MAX = 1000
 
-# Characters that are line breaks to some parsers (U+0085, U+2028, U+2029), byte-order marks, and those that
-# YAML allows only as escapes.
+# The characters that are always written as escapes: those that some parsers read as line breaks (U+0085,
+# U+2028, U+2029), the byte-order mark, and those that YAML allows in no other form.
 _ESCAPED = "\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ud800-\udfff\ufffe\uffff"
 _ESCAPE_NEEDED = re.compile(f"[{_ESCAPED}\t\n]")
 # Matches strings that are not written as a block scalar: those that need escapes, have white space at the end
@@ -118,14 +118,14 @@ def _fits_block(text: str) -> bool:
 def _block(text: str, indent: str) -> str:
     """Formats a string as a literal block scalar (`|`)."""
     # A block that begins with white space needs an explicit indentation indicator.
-    width = str(len(_INDENT)) if text[0] in " \t\n" else ""
+    indentation_indicator = str(len(_INDENT)) if text[0] in " \t\n" else ""
     # The chomping indicator: "-" for no final line break, none for one, and "+" for several.
     if text[-1] != "\n":
         chomp = "-"
     else:
         chomp = "+" if text[-2] == "\n" else ""
     lines = text.removesuffix("\n").split("\n")
-    return f"|{width}{chomp}\n" + "\n".join(indent + line if line else "" for line in lines)
+    return f"|{indentation_indicator}{chomp}\n" + "\n".join(indent + line if line else "" for line in lines)
 
 
 def _on_one_line(text: str) -> str:

@@ -4,7 +4,7 @@ The rules also name Kubernetes resources that Orchestra does not serve. A user c
 they hold, so without these rules an `admin` could not create the roles in common manifests.
 Source: Kubernetes, "Using RBAC Authorization", "Default roles and role bindings".
 
-Verbs and resources are written as strings separated by spaces.
+In this file, a list of verbs or resources is one string with spaces, such as "get list watch".
 """
 
 from typing import Final
@@ -34,7 +34,7 @@ _READ: Final = "get list watch"
 _WRITE: Final = "create delete deletecollection patch update"
 _CONNECT_RESOURCES: Final = "pods/attach pods/exec pods/portforward pods/proxy services/proxy"
 # By API group, the resources that `edit` may write, and that `view` may read including their /status.
-_WORKLOADS: Final = {
+_WITH_STATUS: Final = {
     "": "persistentvolumeclaims pods replicationcontrollers services",
     "apps": "daemonsets deployments replicasets statefulsets",
     "autoscaling": "horizontalpodautoscalers",
@@ -50,8 +50,8 @@ _WITHOUT_STATUS: Final = {
     "networking.k8s.io": "networkpolicies",
     "resource.k8s.io": "resourceclaimtemplates",
 }
-# The resources of the removed API group `extensions`. Old manifests still grant them.
-_EXTENSIONS: Final = (
+# The resources of the API group `extensions`, which Kubernetes has removed. Old manifests still grant them.
+_EXTENSIONS_GROUP_RESOURCES: Final = (
     "daemonsets deployments deployments/scale ingresses networkpolicies replicasets replicasets/scale "
     "replicationcontrollers/scale"
 )
@@ -89,7 +89,7 @@ def _role(name: str, *rules: rbac.PolicyRule, part_of: str = "") -> rbac.Cluster
 
 def default_roles() -> list[rbac.ClusterRole]:
     """Returns the default ClusterRoles."""
-    editable = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
+    editable = (*_WITH_STATUS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
         _role("system:discovery", _path_rule(*_DISCOVERY)),
@@ -110,14 +110,14 @@ def default_roles() -> list[rbac.ClusterRole]:
             *(_rule(_READ, group, resources) for group, resources in editable),
             *(
                 _rule(_READ, group, " ".join(f"{name}/status" for name in names.split()))
-                for group, names in _WORKLOADS.items()
+                for group, names in _WITH_STATUS.items()
             ),
             _rule(_READ, "", "endpoints limitranges namespaces namespaces/status pods/log resourcequotas"),
             _rule(_READ, "apps", "controllerrevisions"),
             _rule(_READ, "discovery.k8s.io", "endpointslices"),
             _rule(_READ, "metrics.k8s.io", "nodes pods"),
             _rule(_READ, "", "bindings resourcequotas/status"),
-            _rule(_READ, "extensions", _EXTENSIONS),
+            _rule(_READ, "extensions", _EXTENSIONS_GROUP_RESOURCES),
             _rule(
                 _READ,
                 "extensions",
@@ -133,7 +133,7 @@ def default_roles() -> list[rbac.ClusterRole]:
             _rule("create", "", "pods/eviction serviceaccounts/token"),
             _rule("impersonate", "", "serviceaccounts"),
             _rule(_WRITE, "apps", "deployments/rollback"),
-            _rule(_WRITE, "extensions", f"{_EXTENSIONS} deployments/rollback"),
+            _rule(_WRITE, "extensions", f"{_EXTENSIONS_GROUP_RESOURCES} deployments/rollback"),
             part_of="edit",
         ),
         _role(

@@ -59,8 +59,8 @@ def _sign(builder: x509.CertificateBuilder, key: bytes) -> bytes:
 def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
     """Returns the CA's root certificate, constrained to these domains. It never expires.
 
-    All roots for the same key have the same subject. So when the domains change, a client that has the
-    earlier root still accepts new certificates for the earlier domains.
+    When the domains change, a new root is created for the same key, and it has the same subject. So a client
+    that trusts only the old root accepts newly issued certificates too, if they are for the old domains.
 
     Raises: BadRequest for an invalid key.
     """

@@ -1,6 +1,7 @@
 """Writes and detects overlayfs whiteouts and opaque directories in unpacked image layers.
 
-A layer uses them to delete files of the layers below it.
+A layer uses them to delete files of the layers below it. The module also tells whether this process can give
+unpacked files the owners that the layer specifies.
 
 Source: Linux, Documentation/filesystems/overlayfs.rst.
 """

@@ -1,9 +1,10 @@
 """Makes the machine's firewall accept pods' packets if possible, and tests whether they really pass.
 
-The agent (the node's kubelet) can add rules only to iptables, which Docker and ufw use. To detect drops by
-any other firewall, it creates two temporary network namespaces, connects them like pods, and sends real
-packets. `NodeNetwork` runs this check when it creates the pod network and in the background, and reports the
-result in the Node condition PodNetwork.
+The agent (Orchestra's kubelet) has its own nftables table, but a rule there cannot accept a packet that a
+firewall drops. So it adds accept rules to iptables, which Docker and ufw use. To detect drops by any other
+firewall, it creates two temporary network namespaces, connects them like pods, and sends real packets.
+`NodeNetwork` runs this check when it creates the pod network and in the background, and reports the result in
+the Node condition PodNetwork.
 
 The *layout* has the node's address ranges and device names. Each of its `families` describes one IP version,
 with the node's pod CIDR (`node_cidr`) and the node's own address in it (`gateway`). A pod number is the
@@ -41,7 +42,9 @@ _DEBOUNCE_SECONDS: Final = 0.5
 
 
 class FirewallMonitor:
-    """Repeats the check when another program changes its rules. Calls `on_change` when `problem` changes.
+    """Repeats the check whenever another program changes the machine's firewall rules.
+
+    It calls `on_change` when `problem` changes.
 
     `pods` manages the network devices of the node's pods. These of its attributes are used here:
 
@@ -56,8 +59,8 @@ class FirewallMonitor:
         self._on_change = on_change
         # A message for users about the packets that the firewall drops, or "" if it drops none.
         self.problem = ""
-        # The last argument of `open_ports`, or None before its first call. While it is None, `check` leaves
-        # the iptables rules for such ports as they are, so that a restart of the agent does not close them.
+        # The ports from the latest call of `open_ports`. Before the first call it is None, and `check` leaves
+        # the agent's existing rules for ports in iptables, so that a restart does not close those ports.
         self._ports: frozenset[int] | None = None
         self._check_needed = asyncio.Event()
         self._check_needed.set()
@@ -72,7 +75,7 @@ class FirewallMonitor:
     async def check(self, layout: NetworkLayout) -> str:
         """Adds the accept rules to iptables. Returns a message about packets that are still dropped, or "".
 
-        The node's nftables rules must be in the kernel. Raises: OSError.
+        The agent's own nftables rules must be in the kernel. Raises: OSError.
         """
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""

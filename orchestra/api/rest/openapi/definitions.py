@@ -1,4 +1,4 @@
-"""Derives the schema definitions of an OpenAPI document from protobuf messages and custom kinds.
+"""Derives an OpenAPI document's definitions from protobuf messages and custom kinds (those of CRDs).
 
 The definitions have the names that Kubernetes gives them, such as `io.k8s.api.core.v1.Pod`. `operations.py`
 asks for a reference to each type that a path uses. Afterwards `generate_all` generates those definitions, and
@@ -132,7 +132,7 @@ class Definitions:
         # The custom kinds that have been referred to. The dictionary serves as an ordered set.
         self._custom_versions: dict[CustomVersion, None] = {}
         # The other definitions that have been referred to, by name. Each is either finished JSON, or a pair:
-        # the message to derive it from, and the kind whose documentation is searched first for descriptions.
+        # the message to derive it from, and the kind (if any) whose own descriptions take precedence.
         self._referenced: dict[str, Json | tuple[Schema, Resource | None]] = {}
         # The (apiVersion, kind) of each message that `kind_ref` has returned a reference to.
         self._types: dict[Schema, tuple[str, str]] = {}
@@ -143,7 +143,7 @@ class Definitions:
         if self.major == 3 and name in _ALTERNATIVE_TYPE:
             value = {key: each for key, each in value.items() if key != "type"}
             value["oneOf"] = [{"type": "string"}, {"type": _ALTERNATIVE_TYPE[name]}]
-        return self._refer(name, value)
+        return self._register(name, value)
 
     def kind_ref(self, type_: BodyType, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a kind."""
@@ -163,7 +163,7 @@ class Definitions:
             self._custom_versions[resource] = None
             return self._reference(_custom_definition_name(resource, resource.list_kind))
         definition = self._list_definition(type_, resource, f"{type_.kind}List")
-        return self._refer(f"{_definition_name(schema_of(type_.message))}List", definition)
+        return self._register(f"{_definition_name(schema_of(type_.message))}List", definition)
 
     def _list_definition(self, type_: BodyType, resource: Resource | None, list_kind: str) -> Json:
         metadata = self._message_ref(schema_of(meta.ListMeta), None)
@@ -224,7 +224,7 @@ class Definitions:
                 done += 1
                 yield name, source if isinstance(source, dict) else self._definition(*source)
 
-    def _refer(self, name: str, source: Json | tuple[Schema, Resource | None]) -> Json:
+    def _register(self, name: str, source: Json | tuple[Schema, Resource | None]) -> Json:
         """Records that the document needs a definition, and returns a reference to it."""
         self._referenced.setdefault(name, source)
         return self._reference(name)
@@ -233,7 +233,7 @@ class Definitions:
         return {"$ref": f"#/components/schemas/{name}" if self.major == 3 else f"#/definitions/{name}"}
 
     def _message_ref(self, schema: Schema, resource: Resource | None) -> Json:
-        return self._refer(_definition_name(schema), (schema, resource))
+        return self._register(_definition_name(schema), (schema, resource))
 
     def _extend(self, value: Json, extra_keys: Json) -> Json:
         """Adds keys to a schema. OpenAPI v3 allows no keys beside a `$ref`, so that is wrapped in `allOf`."""
@@ -337,8 +337,8 @@ def _type_fields() -> Json:
 def _merge_extensions(field: Field) -> Iterable[tuple[str, object]]:
     """Yields the extensions that describe how server-side apply and a strategic merge patch treat a field.
 
-    A list of scalars is a set for server-side apply if `list_set` is true, and for a strategic merge patch if
-    `merge_set` is.
+    For server-side apply, `map_keys` are the fields that identify a list's item, and `list_set` makes a list
+    of scalars a set. `merge_key` and `merge_set` are their counterparts for a strategic merge patch.
     """
     if field.is_list:
         if field.map_keys:

@@ -27,7 +27,7 @@ from orchestra.pb import discovery
 # because an agent unpacks a whole Pack without yielding to its event loop.
 PACK_BYTES: Final = 128 * 1024
 # The encoder may yield to the event loop after this many bytes of plain updates.
-_STEP_BYTES: Final = 8192
+_YIELD_AFTER_BYTES: Final = 8192
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 
 
@@ -40,9 +40,9 @@ class TablePosition(NamedTuple):
     revision: int
     # The XOR of all objects' `SharedEntry.digest`. Two masters compute the same value for the same objects.
     digest: int
-    # A counter, as of this seal, that rises whenever a pod stops being a ready endpoint of a Service. Once
-    # all agents have acknowledged a position with the raised counter, no node routes new connections to that
-    # pod. If the pod is being deleted, it may then be stopped (see `feeds/drains.py`).
+    # A counter, as of this seal, that rises whenever a pod stops being a ready endpoint of a Service. If it
+    # rose to N for a pod that is being deleted, the pod may be stopped once all agents have acknowledged a
+    # position with at least N. No node routes new connections to the pod then (see `feeds/drains.py`).
     drain_version: int
 
 
@@ -77,12 +77,12 @@ class Chunk:
         # The uncompressed updates, for agents that do not support Packs.
         self.plain = [new.update for _, new in changes]
         self._packs: list[bytes] = []
-        self._steps = self._pack(changes)
+        self._packing = self._pack(changes)
         self._is_packed = False
 
     async def packed(self) -> list[bytes]:
         """Returns an encoded `Orders` for each Pack. Concurrent callers share the work of encoding."""
-        for _ in self._steps:
+        for _ in self._packing:
             # This lets other tasks run once the event loop's current iteration has used up its time.
             await yield_if_due()
         if not self._is_packed:
@@ -99,7 +99,7 @@ class Chunk:
             size = 0
             checksum = 0
             while index < len(changes) and size < PACK_BYTES:
-                if bytes_since_yield >= _STEP_BYTES:
+                if bytes_since_yield >= _YIELD_AFTER_BYTES:
                     bytes_since_yield = 0
                     yield
                 old, new = changes[index]
@@ -149,8 +149,8 @@ def _reduce_and_encode(endpoint_slice: discovery.EndpointSlice) -> bytes:
     reduced = type(metadata)(namespace=metadata.namespace, name=metadata.name)
     if SERVICE_NAME_LABEL in metadata.labels:
         reduced.labels[SERVICE_NAME_LABEL] = metadata.labels[SERVICE_NAME_LABEL]
-    # Orchestra can scale an idle workload to zero. This annotation tells agents to hold connections to its
-    # Service until a pod is ready again.
+    # WAKES is the annotation that marks a Service whose workload Orchestra may scale to zero while it is
+    # idle. Agents hold connections to such a Service until a pod is ready again.
     if WAKES in metadata.annotations:
         reduced.annotations[WAKES] = metadata.annotations[WAKES]
     metadata.CopyFrom(reduced)
@@ -167,9 +167,9 @@ def _fields(encoded: bytes) -> Iterator[tuple[int, bytes]]:
     """
     start = 0
     while start < len(encoded):
-        length, content = read_varint(encoded, start + 1)
-        yield start, encoded[start : content + length]
-        start = content + length
+        length, content_start = read_varint(encoded, start + 1)
+        yield start, encoded[start : content_start + length]
+        start = content_start + length
 
 
 def _difference(before: bytes, after: bytes) -> tuple[list[int], bytes]:

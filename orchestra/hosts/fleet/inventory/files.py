@@ -40,7 +40,7 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # In Orchestra's own format, these keys may be set at the top for all hosts, and also for a single host.
 # "master" and "agent" hold command-line flags for the host's control plane process and for its node agent.
-# "labels" holds the labels of the host's Node, and is merged into "agent" when it is read.
+# "labels" holds the labels of the host's Node. They are stored as the agent's flag --labels.
 _SHARED_KEYS = ("user", "port", "ssh-options", "master", "agent", "labels")
 _HOST_KEYS = ("name", "address", "roles", *_SHARED_KEYS)
 # Matches a first line that begins a YAML document, as opposed to Ansible's INI format.
@@ -82,7 +82,7 @@ def load_inventory(path: Path) -> Inventory:
 
 def inventory_text(inventory: Inventory) -> str:
     """Returns YAML that `load_inventory` reads as the same inventory."""
-    # This is the optional name of the whole fleet.
+    # An inventory may have a name of its own, apart from the names of its hosts.
     name = {"name": inventory.name} if inventory.name else {}
     return yaml_text({**name, "hosts": [_entry(host) for host in inventory.hosts]})
 

@@ -7,9 +7,9 @@ secret with which a machine joins the cluster.
 from typing import Final
 
 PREFIX: Final = b"/orchestra/"
-# The message `Trust`. It has the cluster's certificate authorities, and the cryptographic keys that sign
-# certificates and tokens and that encrypt Secrets. Each master gets its own copy of those, encrypted so that
-# only that master can read it.
+# The message `Trust`. It has the cluster's certificate authorities and its keyring: the key material to sign
+# certificates and tokens and to encrypt Secrets. `Trust` has one copy of the keyring for each master,
+# encrypted so that only that master can read it.
 TRUST: Final = PREFIX + b"trust"
 # The prefix of the credentials of users and nodes, and of join tokens. The credential's ID follows.
 CREDENTIALS: Final = PREFIX + b"credentials/"

@@ -69,7 +69,10 @@ class Wakeup:
 
 
 class ProposalBatcher:
-    """Decides whether the leader's unsent commands wait for more, so that they share one write to disk."""
+    """Decides whether the leader waits for more commands, so that they share one write to disk.
+
+    A command is "unsent" until the driver has passed it to the core. The unsent commands are the batch.
+    """
 
     __slots__ = (
         "_expected_callers",
@@ -83,8 +86,8 @@ class ProposalBatcher:
     )
 
     def __init__(self, wake: Callable[[], None]) -> None:
-        # The number of commands that the current batch waits for, or 0. Until it is reached, a new command
-        # need not wake the driver.
+        # The number of commands that the current batch waits for. Until it is reached, a new command need not
+        # wake the driver. With 0, every new command does.
         self.target_size = 0
         self._wake = wake
         self._loop = asyncio.get_running_loop()
@@ -122,7 +125,7 @@ class ProposalBatcher:
         elif not self._is_check_due:
             return True
         elif unsent <= self._size_at_last_check or now - self._waiting_since >= _WAIT_SECONDS_MAX:
-            # The other callers sent no further command, so later batches do not wait for them.
+            # The other callers sent no command in time, so later batches do not wait for them.
             self._expected_callers = waiting
             self.end_wait()
             return False
@@ -174,7 +177,7 @@ class ReplicatedLog:
         resend = settings.resend_ms / 1000
         read_resend = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
         # Request ids start at random values, so that after a restart, a late answer to a request from before
-        # the restart matches no new request. Proposals carry the random `incarnation` for the same purpose.
+        # the restart matches no new request. The ids of writes count up from `incarnation`.
         incarnation = rng.randrange(1 << INCARNATION_BITS)
         first_read_id = rng.randrange(1 << 48)
         first_ask_id = rng.randrange(1 << 62)
@@ -268,7 +271,7 @@ class ReplicatedLog:
     async def lease_remaining(self, lease: int) -> int:
         """Returns how many seconds a lease has left. Raises: LeaseNotFound, StoreUnavailable."""
         self.proposals.check_open()
-        request = pb.Ask(remaining=lease)
+        request = pb.Ask(remaining=lease)  # the field `remaining` takes the id of the lease to ask about
         seconds_left: int = (await self.leader.ask(request)).number
         return seconds_left
 
@@ -284,7 +287,7 @@ class ReplicatedLog:
             each for each in (self.proposals.next_deadline, self.reads.next_deadline) if each is not None
         ]
         if deadlines:
-            # A timer may fire slightly early: the extra millisecond avoids a busy loop.
+            # A timer may fire slightly early. Waiting at least a millisecond avoids a busy loop.
             self._timer = self._loop.call_at(max(min(deadlines), now + 0.001), self._expire_and_set_timer)
 
     def fail(self, reason: str) -> None:

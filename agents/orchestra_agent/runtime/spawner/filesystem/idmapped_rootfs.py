@@ -3,9 +3,9 @@
 A container's root is an overlay on top of an image's layers. Unlike in Kubernetes, a container may also have
 no image, and run a program that is installed on the node. Its overlay is then on top of the node's own files.
 
-Each layer and each volume gets an ID-mapped mount, through which a file that has uid N on disk also has uid N
-in the pod's user namespace. `rootfs` builds the root from these mounts. The node's own files and devices are
-not mapped, so in the pod they belong to `nobody`.
+Volumes, image layers and the layers that Orchestra creates each get an ID-mapped mount, through which a file
+that has uid N on disk also has uid N in the pod's user namespace. `rootfs` builds the root from these mounts.
+The node's own files and devices are not mapped, so in the pod they belong to `nobody`.
 
 Source: mount_setattr(2), "ID-mapped mounts".
 """
@@ -74,7 +74,7 @@ def build(
     for fd, mount in volumes:
         if (
             (mount.source, mount.target) in requested
-            # `mount.volume` is the volume's directory. If it is one of `layers`, it is ID-mapped already.
+            # `mount.volume` is the volume's directory. That of an image volume may be a layer, mapped above.
             and mount.volume not in layers
             and not _has_devices(fd, mount)
         ):

@@ -24,7 +24,7 @@ VALID_METRIC: Final = "ValidMetricFound"
 # value in the stored status.
 _NOISE_SHARE: Final = 0.05
 # How much an idle pod's usage varies, in thousandths of the resource's unit: 3 millicores, and 1 MiB.
-_NOISE: Final = {"cpu": 3, "memory": 1000 * 2**20}
+_IDLE_NOISE_MILLI: Final = {"cpu": 3, "memory": 1000 * 2**20}
 _MESSAGE_LENGTH_MAX: Final = 1024
 _NUMBERS: Final = re.compile(r"\d+")
 
@@ -79,11 +79,11 @@ class AutoscalerReport:
         self.status.desiredReplicas = replicas
         self.status.lastScaleTime.CopyFrom(self._now)
 
-    def rescale_failed(self, event: str, error: str) -> None:
-        """Reports that scaling has failed. `event` is a text such as "New size: 3; reason: ..."."""
+    def rescale_failed(self, attempt: str, error: str) -> None:
+        """Reports that scaling has failed. `attempt` is a text such as "New size: 3; reason: ..."."""
         message = f"the HPA controller was unable to update the target scale: {error}"
         self.set(ABLE_TO_SCALE, ("FailedUpdateScale", message), holds=False)
-        self.warnings.append(("FailedRescale", f"{event}; error: {error}"))
+        self.warnings.append(("FailedRescale", f"{attempt}; error: {error}"))
 
     def is_worth_writing(self) -> bool:
         """Whether the status differs from the stored one by more than the noise of measurements."""
@@ -142,7 +142,7 @@ def _has_value_changed(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.Metr
         return True
     if before.HasField("averageUtilization") != after.HasField("averageUtilization"):
         return True
-    is_idle_noise = abs(new_milli - old_milli) <= _NOISE.get(getattr(source, "name", ""), 0)
+    is_idle_noise = abs(new_milli - old_milli) <= _IDLE_NOISE_MILLI.get(getattr(source, "name", ""), 0)
     if not after.HasField("averageUtilization"):
         target = parse_quantity(getattr(source.target, field).string).milli()
         return not is_idle_noise and abs(new_milli - old_milli) > _NOISE_SHARE * max(target, abs(old_milli))
