@@ -2,6 +2,8 @@
 
 `Session` is an agent's long-lived stream to the leader (the master that runs the controllers). Any other
 master is a follower. It answers a `Session` call with a redirect to the leader, or relays the call to it.
+
+The keys are part of the protocol and cannot change, so some differ from the names of their constants.
 """
 
 import time
@@ -10,7 +12,7 @@ from typing import Final
 
 # In a `Session` call: the address of the master to which the agent has just lost its connection. If that is
 # the leader's address, the leader may have died. The follower therefore waits briefly for the election of a
-# new leader, before it redirects the agent to the same address again.
+# new leader, and redirects the agent to the lost one only if none is elected.
 LOST_MASTER: Final = "orchestra-lost"
 # In a `Session` call with LOST_MASTER: if that master is still the leader and the follower can reach it, the
 # follower should relay the call, because the agent's own network path to the leader may be broken.
@@ -23,7 +25,7 @@ RELAY_VIA_FOLLOWER: Final = "orchestra-held"
 HAS_OTHER_MASTERS: Final = ("orchestra-has-others", "true")
 # In a call that a master forwards to the leader: that master's name. Such a call is not forwarded again.
 FORWARDED_BY: Final = "orchestra-forwarded-by"
-# In a response: the master's time, in nanoseconds since the Unix epoch.
+# In a response: the master's time, in nanoseconds since the Unix epoch. Clients use it to measure clock skew.
 MASTER_TIME: Final = "orchestra-time"
 # In a stream that an agent opens for logs, exec and the like: the ID of the `OpenStream` message with which
 # the master has asked the agent to open it.

@@ -78,12 +78,12 @@ class KvService:
             if isinstance(each, Txn):
                 await self._check_old_revisions((*each.success, *each.failure))
             elif isinstance(each, Range) and each.revision > 0:
-                # The verb, resource and namespace of this read, as RBAC sees them.
+                # The verb, resource and namespace that RBAC checks for a read of these keys.
                 attributes = right_to("get", each.key, each.range_end)
-                # This is a store revision, or 0 if the caller may make this read.
-                namespace_created_at = await first_readable_revision(self._store, attributes, each.revision)
-                if namespace_created_at:
-                    raise Compacted(namespace_created_at)
+                # This is 0 if the caller may make this read, or else the namespace's creation revision.
+                first_readable = await first_readable_revision(self._store, attributes, each.revision)
+                if first_readable:
+                    raise Compacted(first_readable)
 
     @with_encoded_requests
     async def put(self, data: bytes) -> bytes:
@@ -142,9 +142,8 @@ class KvService:
 
         Its writes skip admission, so `rules.py` lets only a cluster-admin write objects in a transaction.
         """
-        # `txn_of` needs the compact revision to imitate etcd, where a read at revision -1 in a transaction
-        # fails only after the first compaction. Until then, etcd's compact revision is -1 (NEVER_COMPACTED),
-        # while the store's is 0.
+        # Like etcd, `txn_of` accepts a read at revision -1 until the first compaction, and rejects it from
+        # then on. Before that compaction, etcd's compact revision is -1 (NEVER_COMPACTED), and the store's 0.
         compact_revision = self._store.machine.compact_revision or NEVER_COMPACTED
         txn = txn_of(decode_request(pb.TxnRequest, data), compact_revision)
         check_size(data)

@@ -5,7 +5,7 @@ A master serves a gRPC API, Kubernetes' REST API, and an API that is compatible 
 `rights.py` computes the permissions that a request needs, and `objects.py` has the limits of lists and
 watches. `outbound/` makes the master's own calls to webhooks and aggregated API servers.
 
-The masters elect a leader, and only the leader has a connection from each node. If a call needs a node,
-`forwarding.py` passes it on to the leader. It is used by `pod_streams.py` (logs, exec, attach and port
-forwarding), `usage.py` (the resource usage of nodes and pods) and `insight.py` (the dashboard's data).
+The masters elect a leader, and only the leader has a connection from each node. `forwarding.py` passes a call
+on to the leader for three modules: `pod_streams.py` (logs, exec, attach and port forwarding), `usage.py` (the
+resource usage of nodes and pods) and `insight.py` (the dashboard's data).
 """

@@ -10,8 +10,8 @@ Besides exec and attach, a StreamRequest can ask for:
 - `port`: a connection to a pod's port, or with `port.node` to a port of that node. `port.for_master` marks a
   tunnel that a master opens for itself, to call a webhook or an aggregated API server.
 - `node_log`: the contents of a node's log folder.
-- `use`: Orchestra can scale an idle Service's workload to zero. The Service named in `use` does not count as
-  idle while this stream is open. The leader answers it without an agent, and it carries no data.
+- `use`: a stream without data that keeps a Service from counting as idle while it is open. (Orchestra can
+  scale an idle Service's workload to zero.) The leader serves it without an agent.
 
 An `Unavailable` error with `not_done` set tells the caller that the request had no effect, and may safely be
 retried. For example, this module sets it if a Ready node's agent has yet to connect to a new leader.
@@ -88,7 +88,7 @@ class PodStreams:
         options.container = choose_container(pod, options.container)
         _validate_log_options(options)
         if (session := hub.session(pod.spec.nodeName)) is not None:
-            # Log timestamps come from the node's clock, so convert `options.since_time` to that clock.
+            # Log timestamps come from the node's clock. This converts `options.since_time` to it, in place.
             session.clock.translate_to_send(options)
 
         def make_open_message(id_: str) -> agent.MasterMessage:
@@ -148,8 +148,8 @@ class PodStreams:
                     async for message in outputs:
                         yield message
         except Unavailable as error:
-            # Pods keep running while their agent restarts. So if the agent is connected or will be shortly,
-            # tell the master that asked for the tunnel that it may retry.
+            # Pods keep running while their agent restarts. So tell a master that asked for a tunnel that it
+            # may retry. `is_about_to_reconnect` is also true if the agent is connected already.
             error.not_done |= for_master and hub.is_about_to_reconnect(node)
             raise
 
@@ -181,6 +181,7 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     if port.node:
         return Attributes("create", resource="nodes", name=port.node, subresource="proxy")
     subresource = _SUBRESOURCES[str(request.WhichOneof("what"))]
+    # A `use` stream is about a Service, so it needs the permission for all pods of the namespace.
     pod = "" if request.HasField("use") else request.pod
     return Attributes(
         "create", resource="pods", namespace=request.namespace, name=pod, subresource=subresource
@@ -247,7 +248,8 @@ async def open_stream(
     """Asks an agent to call back, and yields the encoded messages that it sends.
 
     `description` names the stream in errors, as in `log of pod "web"`. `make_open_message` returns the
-    message for the agent, given the relay's ID. `inputs` are passed on to the agent.
+    message for the agent, given the relay's ID. `inputs` are passed on to the agent. Streams with
+    `for_master` have their own limit on the number of relays, apart from users' streams.
     """
     relay = hub.relays.open(session.node, f"the {description}", inputs, for_master=for_master)
     try:

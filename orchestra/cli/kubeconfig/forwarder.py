@@ -2,9 +2,11 @@
 
 It lets a kubeconfig, which names one server, use a cluster with several masters (control plane servers). The
 kubeconfig's credential plugin (`plugin.py`) starts it with the path of a "profile", the file that has the
-port and the masters' addresses. The forwarder does not terminate TLS, so clients still verify the master, and
-another local user who connects gains no access. The exception is an insecure cluster, whose masters have no
-TLS: there the forwarder terminates it, because clients run a plugin only for an HTTPS server.
+port and the masters' addresses.
+
+If the masters use TLS, the forwarder does not terminate it. So clients still verify the master, and another
+local user who connects gains no access. The masters of an "insecure" cluster have no TLS. There the forwarder
+terminates it, because clients run a plugin only for an HTTPS server.
 
 It exits when it has been idle for a while and every client (such as kubectl) that ran the plugin has exited.
 """
@@ -65,8 +67,8 @@ class Forwarder(MasterRelay):
     The base class accepts connections, calls `_serve` for each, and stops when `_should_keep_running` returns
     False. It keeps the open connections in `_connections`, and the time when the last one ended in
     `_used_at`. Its `_choose_master` probes the masters, and returns an address ("" if none answers) and an
-    error message. `_assign_master` returns only the address, and makes the base class close the connection
-    that is being served if that master fails while another one is ready.
+    error message. `_assign_master` returns only the address, and records it for the current connection. If
+    that master later fails while another one is ready, the base class closes the connection.
     """
 
     def __init__(self, path: str) -> None:
@@ -131,6 +133,7 @@ class Forwarder(MasterRelay):
             while data:
                 writer.write(tls.decrypt(data))
                 if tls.has_output:
+                    # Encrypting no data returns just the pending TLS messages.
                     async with send_lock:
                         await loop.sock_sendall(client, tls.encrypt(b""))
                 await writer.drain()

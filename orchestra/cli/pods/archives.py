@@ -79,8 +79,8 @@ def pack(
 def _fix_windows_entry(member: tarfile.TarInfo, path: Path) -> None:
     """Fixes the entry of a Windows file, whose mode would be world-writable and not executable.
 
-    A file counts as executable if it begins like a script or a Linux program. A link's target gets forward
-    slashes.
+    The new mode is executable if the file begins like a script or a Linux program. In a symlink's target,
+    backslashes become forward slashes.
     """
     member.mode = 0o644 if member.isreg() and not is_executable(path, member.mode) else 0o755
     if member.issym():
@@ -172,9 +172,9 @@ class _FixedSizeReader:
 def unpack(stream: ReadableStream, base: str, target: Path, warn: Callable[[str], None]) -> int:
     """Unpacks the file or directory named `base` in the archive to `target`. Returns the number of entries.
 
-    Nothing is written outside of `target`: links that lead out of it are skipped. Holes stay holes.
-    Existing regular files are replaced. An entry is refused if its path already has a device, a pipe, a
-    socket, a symlink that points out of `target`, or a directory (unless the entry is a directory too).
+    Nothing is written outside of `target`: links that lead out of it are skipped. Existing regular files are
+    replaced. An entry is refused if its path already has a device, a pipe, a socket, a symlink that points
+    out of `target`, or a directory (unless the entry is a directory too).
 
     Raises: OrchestraError for a name that would leave `target`. If entries were refused, it unpacks the
     others and then raises `Reported`, an OrchestraError with one line for each refused entry.
@@ -274,7 +274,7 @@ class _Unpacker:
     def _create(self, archive: tarfile.TarFile, member: tarfile.TarInfo, local_path: Path) -> None:
         """Creates an entry.
 
-        An existing file is removed first: writing to it would change its hard links too.
+        An existing file is unlinked instead of overwritten, so that other hard links to it keep their data.
         """
         if member.issym() and (
             member.linkname.startswith("/")
@@ -295,7 +295,7 @@ class _Unpacker:
             except OSError as error:
                 if not IS_WINDOWS:
                     raise
-                # Links need an administrator or the developer mode there.
+                # On Windows, creating a symlink needs administrator rights or Developer Mode.
                 self._warn(f'{local_path}: a link to "{member.linkname}": {error.strerror}: skipped')
         elif member.islnk():
             local_path.hardlink_to(self._local_path(member.linkname))

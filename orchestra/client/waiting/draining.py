@@ -1,11 +1,12 @@
 """Implements `orchestra drain`: evicts the pods of a cordoned node, within their PodDisruptionBudgets.
 
 Unlike kubectl, it can also wait for replacements: it does not evict a workload's last ready pod while another
-of its pods is starting, and it ends only when each workload has as many ready pods as before.
+of its pods is starting. Afterwards it waits until each workload has as many ready pods as before, or has no
+more pods to start.
 
 Orchestra can replicate a node-local PersistentVolume by regularly copying it to another node. After the pods
-have stopped, the drain waits for one more copy of each such volume (the "last copy"), so that the replica has
-all their writes. A "master" is a control plane server.
+have stopped, the drain waits for one more copy of each such volume (the "last copy"), so that the other node
+has all their writes. A "master" is a control plane server.
 """
 
 import asyncio
@@ -145,6 +146,7 @@ class _Evictions:
         # Each pod, workload or volume copy that the drain still waits for, with the reason. It is the text of
         # the error after a timeout.
         self._pending: dict[str, str] = {}
+        # None is never a key. The type allows it so that the result of `owner_of` can be looked up directly.
         self._tracked: dict[PodOwner | None, _TrackedWorkload] = {}
         patience = options.patience_seconds
         # The event loop's time at which waiting for replacements ends, or None for never.
@@ -154,6 +156,7 @@ class _Evictions:
 
     async def run(self, node: str, pods: Sequence[core.Pod]) -> list[str]:
         """Evicts the pods. After a timeout, returns a line for everything that is unfinished."""
+        # Each pod's reason is replaced when its eviction request is answered.
         self._pending = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
         try:
             async with asyncio.timeout(self._options.timeout_seconds):

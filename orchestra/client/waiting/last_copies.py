@@ -2,7 +2,7 @@
 
 Orchestra can replicate a node-local PersistentVolume, by copying it periodically to another node. The
 volume's "last copy" is the one that is made after its pods have stopped. Only with that copy can the volume
-fail over to the other node without losing data.
+fail over to the other node without losing data. Until then, its pods cannot start on another node.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from orchestra.objects.volumes.failover_readiness import (
     why_no_last_copy,
 )
 
-# The pause between polls starts at twice the first value, and doubles up to the second.
+# The pause between polls is 0.1 s at first (twice the first value), and doubles up to 2 s.
 _POLL_SECONDS: Final = (0.05, 2.0)
 
 
@@ -59,8 +59,8 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
     """
     try:
         # These are the replicated volumes that may have data which is missing from their replicas.
-        found = list(filter(lacks_last_copy, (await client.list(PERSISTENT_VOLUME)).items))
-        if not found:
+        unsynced = list(filter(lacks_last_copy, (await client.list(PERSISTENT_VOLUME)).items))
+        if not unsynced:
             return {}
         node_problem = "" if is_ready(await client.get(NODE, "", node)) else "the node is not ready"
     except (Forbidden, NotFound, NotSupported):
@@ -73,7 +73,7 @@ async def _claims_without_last_copy(client: Client, node: str) -> dict[str, str]
     # `claim_of` returns the namespace and the name of its claim.
     return {
         "/".join(claim_of(each)): why_no_last_copy(each) or node_problem
-        for each in volumes_due_for_last_copy(found, node, pods)
+        for each in volumes_due_for_last_copy(unsynced, node, pods)
     }
 
 

@@ -114,8 +114,8 @@ class EntryList:
         """Evaluates the entries that have changed so far."""
         changed, self.changed = self.changed, set()
         for name in changed:
-            # Lets other tasks run if this event loop iteration has used up its time budget. `for_response`
-            # selects the budget of API responses, so that the overview does not wait behind busy controllers.
+            # Lets other tasks run if the time budget for this event loop iteration is used up. Controllers
+            # and API responses have separate budgets, and `for_response` selects the latter.
             await yield_if_due(for_response=True)
             if (entry := self.by_name.get(name)) is None:
                 continue
@@ -154,7 +154,7 @@ def _add_to_count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step:
 
 
 class ClusterIndex:
-    """The three lists of the overview, and the counts of pods. It takes about 500 bytes for each pod."""
+    """The three lists of the overview, and the counts of pods. It uses about 500 bytes of memory per pod."""
 
     def __init__(self, informers: Informers, clock: Clock) -> None:
         self.informers = informers
@@ -169,7 +169,7 @@ class ClusterIndex:
         self.pod_counts: dict[str, Counter[int]] = {}
         # Set at each change, and cleared by `refresh`.
         self.changed = asyncio.Event()
-        # Increases with each change of a Node or a PersistentVolume (together, "machines"). The publisher
+        # Increases with each change of a Node or, despite the name, of a PersistentVolume. The publisher
         # then recomputes what depends on all of them, such as the cluster's total capacity.
         self.machines_version = 0
         self._rows: dict[Key, PodRow] = {}
@@ -178,6 +178,7 @@ class ClusterIndex:
         # The namespaces whose applications have outdated addresses. The namespace "" stands for all.
         self._outdated_namespaces: set[str] = set()
         # Takes a namespace and Service names, and returns the Gateway API URLs that route to those Services.
+        # The default finds none. The publisher replaces it when it watches Gateways.
         self.gateway_urls: GatewayUrlLookup = no_urls
 
     async def follow(self, stack: ExitStack) -> None:
@@ -340,6 +341,7 @@ class ClusterIndex:
             return None
         row = entry.pods.get((name.namespace, name.name))
         if row is None or len(entry.pods) > 1 or (name.group, name.kind) != ("", kinds.POD.kind):
+            # For example, these are the pods of a custom resource.
             return health.of_pods(entry.counts)
         # The application is a single pod without a controller. Nothing replaces it, so its failure is a
         # problem.

@@ -6,8 +6,8 @@ build of Orchestra, which is installed on a host beside earlier ones. A host's "
 "master" (the control plane) and "agent" (the node agent). A role's "settings" are the flags in its
 configuration file.
 
-A `RemoteHost` is one host of the fleet. Its `installed` describes the release, roles and settings that it
-has now.
+A `RemoteHost` is one host of the fleet. Its `installed` describes the release, roles and settings that it has
+now. Its `timeout_seconds` is the time limit of each step, from --timeout.
 """
 
 import asyncio
@@ -56,8 +56,8 @@ class RollingChanges:
     drain: bool = False
     # Whether a drain also evicts pods that no controller owns.
     force: bool = False
-    # Whether a host has failed its health check after a change, as opposed to being unreachable or
-    # undrainable.
+    # Whether a host has failed to restart or failed its health check after a change. It stays False if a host
+    # was only unreachable, or could not be drained.
     _was_unhealthy: bool = False
 
     async def upgrade(self, targets: Mapping[RemoteHost, str]) -> None:
@@ -88,8 +88,8 @@ class RollingChanges:
     ) -> None:
         """Restarts a host's services with another release or other settings, and rolls back on failure.
 
-        An empty `release` keeps the current one. `settings` has the new settings by role. If it is not empty,
-        only those roles restart.
+        An empty `release` keeps the current one. `settings` has the new settings by role, and only those
+        roles restart. If it is empty, all roles restart with their current settings.
         """
         cluster = self.fleet.cluster
         before = remote.installed

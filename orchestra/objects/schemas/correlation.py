@@ -32,6 +32,7 @@ def old_items(node: SchemaNode, items: list[Any], old: Any) -> Iterable[Any]:
     """Returns the old value of each item of a list. Only items in lists of the type `map` have one."""
     if node.list_type != "map" or type(old) is not list:
         return repeat(ABSENT, len(items))
+    # `reversed` makes the first of several old items with the same key win.
     by_key = {list_map_key(node, item): item for item in reversed(old) if type(item) is dict}
     return [by_key.get(list_map_key(node, item), ABSENT) for item in items]
 

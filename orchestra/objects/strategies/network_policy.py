@@ -5,6 +5,7 @@ A NetworkPolicy restricts the connections that the selected pods may accept and 
 
 `with_paths` pairs each item of a list with its field path. Syntax checks, such as `cidr_problem`, return an
 error message or None; `errors.check` runs one, adds any error, and returns whether the value is valid.
+`errors.check_required` also rejects an empty value.
 """
 
 from collections.abc import Iterator, Sequence
@@ -116,7 +117,7 @@ def _size_problem(spec: networking.NetworkPolicySpec) -> str:
     for _, rule, peers_field in _iter_rules(spec):
         rules += 1
         entries += len(rule.ports)
-        # The slice bounds the work. One more peer than ENTRIES_MAX is enough to exceed a limit.
+        # The slice bounds the work. It hides no error: a rule with that many peers exceeds one of the limits.
         for peer in getattr(rule, peers_field)[: ENTRIES_MAX + 1]:
             if peer.HasField("ipBlock"):
                 entries += 1 + len(getattr(peer.ipBlock, "except"))

@@ -4,13 +4,15 @@ In the compiled policy, a peer's selectors are replaced by the id of a *group*: 
 selectors match. This module only defines the groups. `groups.py` keeps track of their members, which are sent
 to the nodes separately, so that a pod's arrival does not change the policy.
 
-Some groups have (address, protocol, port number) triples as members. A compiled rule lists those in its field
-`targets`, and allows traffic to each triple. An egress rule for a named port needs such a group, because the
-port "http" may be 80 in one destination pod and 8080 in another.
+A compiled rule allows traffic with the addresses in its `groups` on the rule's ports. The groups in its
+`targets` instead have (address, protocol, port number) triples as members, and it allows traffic to each
+triple. An egress rule for a named port needs such a group, because the port "http" may be 80 in one
+destination pod and 8080 in another.
 
-In Orchestra, the ingress proxy and the DNS server run on every node and are not pods. Selectors match them as
-if they were pods in kube-system (SYSTEM) with the labels PROXY_LABELS and DNS_LABELS: the proxy only as a
-source, and the DNS server only as a destination. The `Role` of a connection's endpoint is POD, PROXY or DNS.
+In Orchestra, the HTTP proxy for Ingress objects and the DNS server run on every node and are not pods.
+Selectors match them as if they were pods in kube-system (SYSTEM) with the labels PROXY_LABELS and DNS_LABELS:
+the proxy only as a source, and the DNS server only as a destination. The `Role` of a connection's endpoint is
+POD, PROXY or DNS.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -180,6 +182,7 @@ def _add_group(compiled: CompiledPolicy, definition: GroupDefinition, names_dige
     `names_digest` is the digest of `definition.names`. The caller computes it once for all groups of a rule.
     """
     scope = definition.scope
+    # The list gives a selector a different digest than a namespace name with the same text.
     where = scope.namespaces if isinstance(scope.namespaces, str) else [str(scope.namespaces)]
     group = _digest((where, str(scope.pods), " ".join(definition.roles), names_digest, definition.spans))
     compiled.groups[group] = definition

@@ -1,8 +1,9 @@
 """Socket helpers for the node agent's userspace Service proxy, and for checking and reserving ports.
 
-If the agent runs without root, its pods can be reached only from a separate network namespace.
-`netns.pod_network.is_internal_address` is then true for the pods' addresses. `netns.socket_towards` creates a
-non-blocking socket: in that namespace for such an address, and in the machine's own namespace for any other.
+If the agent runs without root, its pods can be reached only from a separate network namespace, which the
+object `netns.pod_network` represents. Its `is_internal_address` is then true for the pods' addresses.
+`netns.socket_towards` creates a non-blocking socket: in that namespace for such an address, and in the
+machine's own namespace for any other.
 """
 
 import asyncio

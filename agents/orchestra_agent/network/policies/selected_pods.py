@@ -2,7 +2,7 @@
 
 It is used by `enforcer.py` in the node agent, and does no I/O. A `PolicyCatalog` has the policies that the
 master (the control plane) has sent, and the addresses of their peers (the pods that their rules select). Its
-`version` changes with the policies.
+`version` increases when a policy changes, but not when only those addresses do.
 """
 
 from collections.abc import Iterable, Iterator
@@ -42,7 +42,8 @@ class SelectedPods:
         # The version of the catalog against which the entries were last matched.
         self._version = catalog.version
         # Maps the ipBlocks of each rule, written as "FIRST_IP-LAST_IP,...", to the namespace of the rule's
-        # policy. If too many ranges overlap, the table leaves out the namespace with the most entries here.
+        # policy. If the ranges overlap too often, the table rejects those of the namespace with the most
+        # entries here. A pod whose policies use a rejected range is allowed no traffic in that direction.
         # The map is cached for `take_desired_state`, and reset to None when the policies change.
         self._ranges: dict[str, str] | None = None
 

@@ -30,8 +30,8 @@ async def until_listening(
     """Probes the endpoints in rotation, until one does not refuse the connection or there are none.
 
     `endpoints` returns the current (host, port) pairs. A probe is a TCP connection, and `connect_s` is its
-    timeout. `sources` has the probes' source IP addresses, at most one for each IP family. Without one, the
-    kernel chooses.
+    timeout. With `sources`, the probes come from the same IP addresses as the ingress proxy's connections. It
+    has at most one address for each IP family. For a family without one, the kernel chooses the source.
     """
     now = asyncio.get_running_loop().time
     started_at = now()

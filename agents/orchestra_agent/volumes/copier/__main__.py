@@ -9,10 +9,10 @@ agent, the serialized `CopyCommand` in hex, and two thresholds: how many bytes a
 the disk while the copier writes. If less were free, the agent would evict pods for disk pressure.
 
 The data of a copy passes through standard input and output; see `frames.py`. The socket carries lines of
-JSON. The copier sends `{"pause": true}`, and the agent answers with a list that has one pid for each
-container that uses the volume. The copier pauses these containers, and sends `{"pause": false}` once it has
-resumed them. Its last line is `{"result": ...}`, with a serialized protobuf message in hex, or
-`{"error": ...}`, with a text.
+JSON. The copier's first line is `{}`, which the agent ignores. When the copier sends `{"pause": true}`, the
+agent answers with a list of pids: one process of each container that uses the volume. The copier pauses these
+containers, and sends `{"pause": false}` once it has resumed them. Its last line is `{"result": ...}`, with a
+serialized protobuf message in hex, or `{"error": ...}`, with a text.
 """
 
 import contextlib

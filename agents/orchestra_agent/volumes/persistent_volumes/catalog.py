@@ -5,8 +5,8 @@ one object, and `wire.Orders` is a batch of them.
 
 When the masters' store is restored from a backup, its objects can be older than the data on this node. So the
 node remembers the newest PersistentVolume object that it has seen for each of its volumes, and does not act
-on an older one. A restore resets resourceVersions too, so age is compared by `version_of`, which reads change
-counters from an annotation of the volume.
+on an older one. resourceVersions from before and after a restore are not comparable. So each PersistentVolume
+counts its own changes in an annotation, which `version_of` reads.
 
 A "volume copy" is Orchestra's operation that backs up, replicates or moves the data of a local volume. It
 briefly pauses the pods that use the volume.
@@ -41,6 +41,7 @@ class VolumeCatalog:
         # The error that keeps the node from provisioning or erasing a volume, by the volume's name.
         self.failures: dict[str, str] = {}
         # The newest PersistentVolume object received for each volume that is or was on this node, by name.
+        # `known_volumes.py` maintains this attribute and `erased`.
         self.last_known: dict[str, storage.PersistentVolume] = {}
         # The volumes that the node has erased, but that a store restored from a backup lists again.
         self.erased: set[str] = set()
@@ -99,7 +100,7 @@ class VolumeCatalog:
         return version_of(known) > version_of(listed)
 
     def why_erased(self, name: str) -> str:
-        """Explains a volume that is listed although the node has erased it; "" for any other."""
+        """Returns an error message if the master lists a volume that the node has erased, and else ""."""
         return _ERASED_MESSAGE if name in self.erased else ""
 
     def used_by(self, uid: str) -> set[str]:

@@ -1,4 +1,4 @@
-"""Access control in the gRPC API. The mechanisms themselves are in `orchestra.security`.
+"""Access control in the gRPC API. Authentication and authorization are implemented in `orchestra.security`.
 
 `rules.py` lists the permissions that each method needs. The other modules implement one gRPC service each:
 `identity.py` issues nodes' certificates and ServiceAccount tokens, `reviews.py` is the counterpart of

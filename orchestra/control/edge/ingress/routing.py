@@ -14,8 +14,8 @@ which validates TLS Secrets. The table groups the routes by "source": the object
 KIND/NAMESPACE/NAME.
 
 The table also lists the "fronts", the ports on which the proxies must listen. For Ingresses these are 80 and
-443. `FrontsReconciler` lists them while any Ingress is served. It also provides the default certificate,
-which is self-signed unless a user has replaced it.
+443. `FrontsReconciler` lists them while any Ingress is served. That reconciler also provides the default TLS
+certificate, which is self-signed unless a user has replaced it.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ from orchestra.store.informer import latest
 _INLINE_PATHS_MAX: Final = 100
 # So is an Ingress with an annotation that ends like this, because its paths may be regular expressions.
 _REGEX_ANNOTATION_SUFFIXES: Final = ("/use-regex", "/rewrite-target")
-# A dependency of an Ingress: ("service", "secret" or "host"; namespace; name).
+# A dependency of an Ingress, as (kind, namespace, name). The kind is "service", "secret" or "host".
 _Dependency = tuple[str, str, str]
 
 
@@ -91,15 +91,15 @@ class RoutingReconciler:
         self._dependents: dict[_Dependency, dict[Key, None]] = {}
         # (namespace, host) -> how many Ingresses of the namespace secure the host.
         self._securing_counts: Counter[Key] = Counter()
-        # The Ingresses whose first reconcile is still pending: those that exist at the start, and those in
-        # the table. After a crash of this controller, the table may still have routes of deleted Ingresses.
+        # The Ingresses that must be reconciled before `caught_up` is set. At first these are all that exist,
+        # and those in the table: after a crash of this controller, it may have routes of deleted Ingresses.
         in_table = (source.split("/") for source in edge.table.sources("Ingress"))
         self._initial_keys = dict.fromkeys(
             [*map(key_of, self._ingresses.list()), *((ns, name) for _, ns, name in in_table)]
         )
         self._running_reconciles = 0
-        # Set once all keys in `_initial_keys` are reconciled. Only then do the proxies get the ports 80 and
-        # 443, so that they never answer from an incomplete table. Status writes wait for it too.
+        # Set once `_initial_keys` is empty and no reconcile runs. Only then do the proxies get the ports 80
+        # and 443, so that they never answer from an incomplete table. Status writes wait for it too.
         self.caught_up = asyncio.Event()
         if not self._initial_keys:
             self.caught_up.set()

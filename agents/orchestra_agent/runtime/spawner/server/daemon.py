@@ -3,7 +3,7 @@
 It handles the requests of the node agent (Orchestra's kubelet), which `protocol` documents. `Forker` creates
 sandboxes and processes, and `ProcessSupervisor` watches the processes until they have ended. The spawner
 outlives the agent, so it also holds what must survive a restart of the agent: the pods' checkpoints,
-listening sockets, and the time at which the node's lease expires.
+listening sockets, and the time at which the node's lease (not a Kubernetes Lease; see below) expires.
 
 `_supervisor.limit_memory` enforces a memory limit on nodes where no cgroup does. A process has a
 `parent_container` if it is a command that was executed in a container. Its `wait_status` is None until it has
@@ -13,10 +13,11 @@ and sets `is_stopping`.
 """
 
 # A sandbox is what a pod's containers share, such as its namespaces. A checkpoint is the agent's saved state
-# of a pod, which the spawner does not interpret. The lease is the control plane's promise not to start this
-# node's StatefulSet pods elsewhere before a certain time. When it expires, the spawner kills those pods, so
-# that no two copies of one run at once. In an upgrade (`_do_renew`), the spawner executes another version of
-# its code, and its containers keep running. In a reply, "given" has the file descriptors for the agent.
+# of a pod, which the spawner does not interpret. The lease is the control plane's promise not to replace this
+# node's pods before a certain time. It covers the pods annotated `orchestra.dev/at-most-one: "true"`, as most
+# StatefulSet pods are. When it expires, the spawner kills them, so that no two copies of one run at once.
+# In an upgrade (`_do_renew`), the spawner executes another version of its code, and its containers keep
+# running. In a reply, "given" has the file descriptors for the agent.
 
 from __future__ import annotations
 
@@ -147,7 +148,7 @@ class Spawner(state.Serializable):
             if is_idle and self._standby.is_due:
                 # Only when idle: on a small machine this would delay a container that is starting.
                 self._standby.prepare(self._forker)
-            # Finishes the containers and commands whose processes are all gone.
+            # Cleans up after the containers and commands whose processes are all gone.
             self._supervisor.check_ending()
             self._check_deadlines()
             self._standby.free_when_idle(self._forker)
@@ -284,7 +285,7 @@ class Spawner(state.Serializable):
         for process in self._supervisor.processes.values():
             if process.pod == pod and not process.ended:
                 self._supervisor.kill(process)
-                # The spawner is idle while the process exits, so it can prepare the next container.
+                # Use the wait for its exit to fork a process in advance for the next container.
                 self._standby.prepare_early()
         self._closing[pod] = request["id"]
         self._close_sandbox_if_empty(pod)
@@ -343,6 +344,7 @@ class Spawner(state.Serializable):
         return {"ok": True}
 
     def _do_limit(self, request: protocol.LimitRequest) -> protocol.Reply:
+        # "name" is a container, a pod's uid, or "" for all pods of the node together.
         group = group_of(request["name"])
         memory_limit = request["limits"].get("memory", 0)
         # Where no cgroup limits memory, this refuses a limit that is below the current use.
@@ -379,9 +381,9 @@ class Spawner(state.Serializable):
 
     def _do_bequeath(self, request: protocol.DeathNoticeRequest) -> protocol.DeathNoticeReply:
         """Sets the gRPC call that informs the control plane if the agent dies."""
-        # "words" is the call, encoded as HTTP/2. For up to "stays_s" seconds, the control plane delays its
-        # answer until an agent is back. If the connection breaks meanwhile, it knows that the machine is
-        # down. "stays" in the reply confirms that the spawner will wait for such a delayed answer.
+        # "words" is the call, encoded as HTTP/2. The control plane keeps the call open until an agent is
+        # back, for up to "stays_s" seconds. If the connection breaks meanwhile, it knows that the machine is
+        # down. "stays" in the reply tells the agent that the spawner will keep the call open too.
         hold_s = request["stays_s"]
         call = request["words"].encode("latin-1")
         self._death_notice.set(request["host"], request["port"], call, hold_s, request["tls"])
@@ -428,7 +430,7 @@ class Spawner(state.Serializable):
             "read_only": node_rootfs.why_no_overlay if node_rootfs is not None else "",
             # Whether an image may have several layers. `image_options` is "" if overlayfs cannot mount them.
             "stacks_layers": node_rootfs is not None and bool(node_rootfs.image_options),
-            # The version of cgroups, why cgroups or controllers are missing, and which controllers.
+            # The cgroup version, why cgroups or some cgroup controllers are missing, and those controllers.
             "groups": cgroups.version,
             "groups_missing": cgroups.missing,
             "groups_lacking": cgroups.missing_controllers,
@@ -450,15 +452,15 @@ class Spawner(state.Serializable):
 
         Raises: OSError, TypeError.
         """
-        # Kills the processes that were forked in advance, and closes the namespaces created in advance.
+        # Kills the processes that were forked in advance, and closes the namespaces created in advance. It
+        # also ends the guard, a helper process that kills the containers if the spawner dies.
         self._forker.undo_preparation()
         self._stale_mounts.close()
         try:
             fds_not_inherited = self._own_fds | self._agent.descriptors()
             reexec.reexec(request["program"], state.pack(self), fds_not_inherited)
         finally:
-            # Only reached if the upgrade has failed. Restart the helper process that kills the containers if
-            # the spawner dies, because `undo_preparation` has ended it.
+            # Only reached if the upgrade has failed. This restarts the guard.
             self._supervisor.guard_containers()
 
     def _do_shutdown(self, request: protocol.Envelope) -> protocol.Reply:
