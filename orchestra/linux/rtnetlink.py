@@ -123,8 +123,9 @@ _NEIGHBOUR: Final = struct.Struct("=BxxxiHBx")
 
 # A BPF filter for notifications. It drops those about neighbours that ARP and NDP have learned, which are
 # frequent: the type (offset 4) is RTM_NEWNEIGH and the state (offset 24) is not NUD_PERMANENT. It truncates
-# all other notifications to 64 bytes. Each tuple is a struct sock_filter: the opcode, how many instructions
-# to skip if a test is true and if it is false, and the operand. LOAD_HALF loads 16 bits from an offset.
+# all others to 64 bytes, which is enough for `link_of_neighbour` and `is_about_virtual_ip`.
+# Each tuple is a struct sock_filter: the opcode, how many instructions to skip if a test is true and if it is
+# false, and the operand. LOAD_HALF loads 16 bits from an offset as a big-endian number, hence the `htons`.
 SKIP_LEARNED_NEIGHBOURS: Final = (
     (LOAD_HALF, 0, 0, 4),
     (JUMP_IF_EQUAL, 0, 2, socket.htons(_NEWNEIGH)),
@@ -208,7 +209,7 @@ def link_of_neighbour(notification: bytes) -> int | None:
 
 
 def is_about_virtual_ip(notification: bytes) -> bool:
-    """Whether a notification is about adding or renewing a virtual IP, which a master does twice a second."""
+    """Whether a notification is about adding a virtual IP, or about renewing its lifetime."""
     return message_type(notification) == _NEWADDR and _is_virtual_ip(notification[_NETLINK_HEADER_BYTES:])
 
 
@@ -273,7 +274,7 @@ class Rtnetlink(Netlink):
         data += encode_attribute(_VXLAN_LOCAL if local.version == 4 else _VXLAN_LOCAL6, local.packed)
         data += encode_attribute(_VXLAN_PORT, port.to_bytes(2, "big"))
         if fixed_source_port:
-            # A range of one source port, `port + 1`: the kernel excludes the upper bound.
+            # The source port is `port + 1`. The range is half-open, so it contains only that port.
             data += encode_attribute(_VXLAN_PORT_RANGE, struct.pack("!HH", port + 1, port + 2))
         self._add_link(_link_by_name(name) + encode_attribute(_IFLA_ADDRESS, mac), "vxlan", data)
 
@@ -392,6 +393,7 @@ class Rtnetlink(Netlink):
         self._delete(_DELNEIGH, _encode_neighbour(neighbour))
 
     def _delete(self, request_type: int, body: bytes) -> None:
+        """Sends a request to delete something, and ignores the errors that mean that it does not exist."""
         try:
             self.request(request_type, body)
         except OSError as error:

@@ -1,13 +1,14 @@
 """Assigns the address of `--virtual-ip` to one ready master, so that a kubeconfig survives a master's loss.
 
 A master is a control plane server. The masters that have the flag elect a holder through the cluster's
-etcd-like store: the winner writes its name to a key, which is attached to an etcd-style lease. The holder
+key-value store, which has etcd's API. The winner writes its name to a key, and attaches the key to a lease
+(etcd's kind, not a Kubernetes Lease), so that the store deletes the key when the lease expires. The holder
 need not be the leader (the master that runs the controllers), so a new leader does not move the address.
 
 No two machines have the address at once. Linux removes an address whose lifetime (`valid_lft` in `ip addr`)
 has ended, and after each renewal of the lease the holder sets a lifetime that ends before the lease can
 expire. So a killed, frozen or isolated master has lost the address by the time that another is elected.
-A master that has not yet seen a holder first checks that no other machine on the network has the address.
+Until a master has seen any master win, it probes the network for the address before it tries to take it.
 """
 
 import asyncio
@@ -40,7 +41,8 @@ _RETRY_SECONDS: Final = 0.2
 _RECHECK_SECONDS: Final = 2.0
 # The kernel removes an address up to this long after its lifetime has ended.
 _KERNEL_DELAY_SECONDS: Final = 1.0
-# The holder gives up this long before the lifetime ends, while it can still close its clients' connections.
+# If no renewal succeeds, the holder releases the address this long before its lifetime ends. It needs the
+# address to close its clients' connections.
 _RELEASE_SECONDS: Final = 0.2
 # The timeout for revoking the lease.
 _REVOKE_SECONDS: Final = 1.0
@@ -82,7 +84,7 @@ class VirtualIp:
         self._candidate = candidate.encode()
         self._problem = problem
         # Whether this process has seen any master, including itself, win the election.
-        self._was_held = False
+        self._has_seen_holder = False
         # The last reason that was logged for why this master cannot hold the address.
         self._logged_reason = ""
 
@@ -98,18 +100,17 @@ class VirtualIp:
 
     async def _campaign(self) -> _Ownership | None:
         """Waits until no other master holds the address, and tries once to become its holder."""
-        found = await self._until_vacant()
+        last_read = await self._until_vacant()
         link = await self._usable_link()
         if link is None or self._problem():
             return None
         granted_at = asyncio.get_running_loop().time()
         lease = await self._store.lease_grant(LEASE_SECONDS)
-        unchanged = Compare(
-            self._key, CompareTarget.MOD, CompareResult.EQUAL, found.kvs[0].mod_revision if found.kvs else 0
-        )
+        mod_revision = last_read.kvs[0].mod_revision if last_read.kvs else 0
+        unchanged = Compare(self._key, CompareTarget.MOD, CompareResult.EQUAL, mod_revision)
         # If another master wins, this lease has no key attached, and expires by itself.
         result = await self._store.txn(Txn([unchanged], [Put(self._key, self._candidate, lease)]))
-        self._was_held = True
+        self._has_seen_holder = True
         return _Ownership(link, lease, granted_at, result.revision) if result.succeeded else None
 
     async def _until_vacant(self) -> RangeResult:
@@ -118,7 +119,7 @@ class VirtualIp:
             found = await self._store.range(Range(self._key))
             if not found.kvs or found.kvs[0].value == self._candidate:
                 return found
-            self._was_held = True
+            self._has_seen_holder = True
             # If this master could not take over, log that now, and not only when the holder has failed.
             self._log_unusable("" if self._address.find_link() else _NO_LINK)
             await self._until_key_changes(found.revision)
@@ -130,7 +131,7 @@ class VirtualIp:
         reason = "" if link else _NO_LINK
         # Ask by ARP or NDP whether another machine has the address. Skip that once a holder has been seen: a
         # probe would delay a failover, and a switch that caches ARP might answer for the failed holder.
-        if link and not self._was_held:
+        if link and not self._has_seen_holder:
             # The owner is the MAC address of the machine that answers the probe, or "".
             owner = await self._address.find_other_owner(link)
             if owner:

@@ -38,6 +38,6 @@ def exit_event(runtime_exit: Exit) -> events.Exited:
         runtime_exit.message,
         oom_killed=runtime_exit.oom_killed,
         started_ns=runtime_exit.started_ns,
-        # The ids with which the container started: its uid, its gid, and then its other groups.
+        # The Unix ids with which the container started: its user, its group, and then its other groups.
         user=runtime_exit.user,
     )

@@ -4,7 +4,7 @@ Two "engines" implement them: our own HTTP/2 implementation in `rpc.http2`, and 
 `rpc.grpcio`. The names and semantics are those of `grpc.aio`, except that every failed call raises CallError.
 Messages have the type `Any`, because their classes come from protobuf descriptors at run time.
 
-The re-exported COMPRESSED is a metadata entry. A caller or a handler that sends it has its messages gzipped.
+COMPRESSED is a metadata entry. If a caller or a handler sends it, the messages that it sends are gzipped.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -217,7 +217,7 @@ class Call(Protocol):
 class Channel(Protocol):
     """A connection to one server, opened by the first call and opened again after it is lost.
 
-    Stubs are built on it. Each of the first four methods returns a callable that starts a call:
+    Each of the first four methods returns a callable that starts a call:
     `call(request, timeout=None, metadata=())`. If the method streams its requests, `request` is a synchronous
     or asynchronous iterator, or is omitted by a caller that uses `write()`.
 
@@ -239,9 +239,9 @@ class Channel(Protocol):
     async def wait_until_unresponsive(self) -> None:
         """Keeps pinging the server, and returns once a ping has been unanswered for too long.
 
-        The limit is `probe_timeout_ms` of the channel's keep-alive settings. It also applies to a ping that
-        an earlier call of this method has sent. If no connection is open, it returns too. It never closes a
-        connection. With the grpcio engine, which cannot ping on demand, it never returns.
+        The limit is `probe_timeout_ms` of the channel's keep-alive settings. Cancelling this method and
+        calling it again does not restart that time. If no connection is open, it returns too. It never closes
+        a connection. With the grpcio engine, which cannot ping on demand, it never returns.
         """
         ...
 
@@ -281,8 +281,8 @@ class Tls:
     # Whether the server also accepts connections without TLS, on the same port.
     allows_plain_text: bool = False
     # On a client, the name that the server's certificate must be valid for, or "" for the dialed host.
-    # On both clients and servers, a non-empty value also raises the minimum TLS version from 1.2 to 1.3.
-    # A server that accepts HTTP/1.1 besides gRPC is exempt from that minimum.
+    # It is set only for connections within a cluster, so it also raises the minimum TLS version from 1.2 to
+    # 1.3. A server sets it for that minimum, which does not apply if it accepts HTTP/1.1 besides gRPC.
     server_name: str = ""
     # A client's additional check. It receives the server's certificate and the CA certificate at the end of
     # its chain, both as DER. It returns a reason to reject the server, or "" to accept it.
@@ -299,7 +299,7 @@ class AccessGuard(Protocol):
 
     @property
     def is_open(self) -> bool:
-        """Whether it admits every caller. The server then need not tell it each call's connection."""
+        """Whether it admits every caller. If not, the server must use the engine that exposes connections."""
         ...
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:

@@ -6,6 +6,8 @@ review, over the same path as a real write, and read the conditions of the APISe
 A `Hook` is one admission webhook of a webhook configuration. It `fails_open` if its failurePolicy is Ignore.
 Its `spec` is the webhook as configured, and its `rules` are `spec.rules`, prepared for matching.
 A `RemoteError` is a failed call to a webhook, and its `why` is the type of failure, a `FailureCause`.
+
+`objects` is the API server's storage of Kubernetes objects, which also runs admission for their writes.
 """
 
 import asyncio
@@ -84,10 +86,11 @@ class ExtensionChecks:
         title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
         error = await self._probe(client, self._synthetic_review(hook), seconds) or self._recent_failure(hook)
-        # A phrase for the messages. It is set if a failure of the webhook would block the creation of the
-        # pods that serve it, so that it could never recover.
+        # These are the pods that serve the webhook, if its failure would block their creation, so that it
+        # could never recover. Otherwise the result is None.
+        own_pods = await webhook_pods.self_admitted_pods(self._objects, hook)
         deadlock_phrase = ""
-        if await webhook_pods.self_admitted_pods(self._objects, hook) is not None:
+        if own_pods is not None:
             deadlock_phrase = "has to admit its own pods"
             if hook.spec.matchConditions:
                 deadlock_phrase += ", unless its matchConditions leave them out"
@@ -123,16 +126,16 @@ class ExtensionChecks:
         )
 
     async def _probe(
-        self, client: "WebhookClientConfig", review: bytes, seconds: float
+        self, client_config: "WebhookClientConfig", review: bytes, seconds: float
     ) -> RemoteError | None:
         """Sends a review to a webhook. Returns why the webhook does not work, or None if it does."""
-        # `remote` is the store's HTTP client for calls to webhooks.
+        # `remote` is the HTTP client with which this API server also calls webhooks for real writes.
         send = self._objects.remote.send
         headers = [("content-type", "application/json")]
         time_and_size_limits: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
         async with self._probe_slots:
             try:
-                server, path = webhook_server(client)
+                server, path = webhook_server(client_config)
                 try:
                     answer = await send(server, "POST", path, headers, review, **time_and_size_limits)
                 except RemoteError as error:

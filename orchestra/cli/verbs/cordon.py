@@ -34,7 +34,7 @@ async def find_nodes(session: Session, verb: str) -> "FoundObjects[core.Node]":
 async def set_unschedulable(
     session: Session, changes: ChangePrinter, node: "core.Node", *, unschedulable: bool
 ) -> None:
-    """Sets or clears a node's `spec.unschedulable`. `changes` prints the result, and knows --dry-run."""
+    """Sets or clears a node's `spec.unschedulable`, unless --dry-run is given. Prints the result."""
     outcome = "cordoned" if unschedulable else "uncordoned"
     if node.spec.unschedulable == unschedulable:
         changes.report(node, f"already {outcome}")

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
 
 def _load_existing_fleet(session: Session) -> SavedFleet:
-    """Loads the fleet. Raises OrchestraError if -f names hosts, and none of them is in the saved list."""
+    """Loads the fleet. Raises OrchestraError if it is saved, and -f names only hosts that it lacks."""
     saved = load_fleet(session)
     saved.check_is_same()
     return saved
@@ -85,7 +85,8 @@ async def add(session: Session) -> int:
 async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_added: bool = False) -> int:
     """Runs `fleet up`, or with `are_added` `fleet add`.
 
-    `masters` is the wanted number of masters, or 0 for the default (3, or 1 with fewer hosts).
+    `masters` is the wanted number of masters. With 0, the masters are the hosts that have that role. If none
+    has it, there are three masters, or one with fewer than three hosts.
     """
     options = session.options
     # A new fleet must not overwrite a context (as in a kubeconfig) of the same name for another cluster.
@@ -96,11 +97,13 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         connect_to_fleet(session, saved, changes=not options.dry_run) as fleet,
     ):
         # A saved host may now have another address. This recognizes it by the node name in its installation,
-        # so that it keeps its saved settings.
+        # so that it keeps its saved settings. Unless `are_added` is set, it raises an error if a saved fleet
+        # has none of the given hosts.
         await saved.recognize(fleet, are_added=are_added)
         # A bundle is a release, packed for installation on a host.
         bundles = BundleBuilder(options.release, say=fleet.print_line)
         # The nodes of these hosts lose the labels that an earlier run has set and the file no longer lists.
+        # `target_and_port` identifies a host by its SSH address and port.
         hosts_in_file = {*map(target_and_port, saved.given)} if options.filename else set()
         # --settle is how long a restarted host must stay healthy before the next one is changed.
         launch = Launch(fleet, bundles, RollingChanges(fleet, options.settle), restore, hosts_in_file)
@@ -109,7 +112,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         if options.dry_run:
             await launch.describe()
             return _check_no_host_failed(fleet.remotes)
-        # A new host that has failed is not saved, because its name may be misspelled.
+        # A new host that has failed is not saved, because the user may have misspelled its address.
         known = {*map(target_and_port, saved.known)}
         saved.save(
             [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
@@ -146,6 +149,7 @@ async def _warn_of_unlisted_machines(fleet: FleetOperation) -> None:
 
 
 async def _inspect_hosts(fleet: FleetOperation) -> None:
+    """Connects to all hosts, and reads what is installed on each."""
     await fleet.inspect()
     for each in fleet.working:
         # `has_moved` means that the host runs a master, and its IP address has changed since the install.
@@ -313,10 +317,11 @@ async def reset(session: Session) -> int:
         await _inspect_hosts(fleet)
         await _check_fleet_covers_cluster(fleet, force=options.force)
         await fleet.run_on_each(fleet.remotes, partial(removal.uninstall, delete_data=options.delete_data))
+        # Only the failed hosts stay saved. If there are none, `save` deletes the fleet and its context.
         if saved.known:
             saved.save([each.host for each in fleet.remotes if each.failure])
     if saved.known and saved.name not in load_config().contexts:
-        # The cluster is gone, so its entries are removed from the kubeconfig files too.
+        # All hosts were uninstalled, so the cluster's entries are removed from the kubeconfig files too.
         remove_entries(KnownCluster((), saved.name), session.warn)
     return _check_no_host_failed(fleet.remotes)
 

@@ -36,7 +36,8 @@ async def run_job(job: BackupJob) -> BackupOutcome:
         sizes_by_file_name = await destination.sizes()
         stored = plan.backups_among(sizes_by_file_name)
         # `job.file` is the new backup, and `job.backup` is its metadata. `job.due` is the Unix time for which
-        # it was scheduled. If an interrupted attempt has already stored a backup for that time, use that one.
+        # it was scheduled. If an interrupted attempt has already stored a backup for that time, upload
+        # nothing: `_read_back` then overwrites `job.file` with the stored backup, which is tested instead.
         backup = plan.stored_for(due=job.due, new=job.backup, stored=stored)
         if backup is None:
             backup = job.backup
@@ -65,6 +66,7 @@ async def run_job(job: BackupJob) -> BackupOutcome:
         "volumes (--backup-volumes)": contents.volumes,
     }
     # `known` counts the images or volumes that the cluster has, and `held` those whose data is in the backup.
+    # Read errors were handled above, so a `held` of 0 is taken to mean that the flag is off.
     left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
     return BackupOutcome(backup, left_out=" and ".join(left_out))
 
@@ -74,9 +76,9 @@ async def _read_back(destination: BackupDestination, name: str, file: Path) -> N
     await destination.get(name, file)
     try:
         check_backup(file)
+    # AnnexDamaged is about the archive of images and volumes at the end of the file. WrongIdentity is raised
+    # for an unexpected format version, cluster id or Raft member id.
     except (AnnexDamaged, Damaged, WrongIdentity) as error:
-        # AnnexDamaged is about the archive of images and volumes at the end of the file. WrongIdentity is
-        # raised for an unexpected format version, cluster id or Raft member id.
         # If the file stayed, it would count among the backups that are kept, and a restore would pick it.
         await destination.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error

@@ -4,8 +4,8 @@ The APIs look up the resource of each request in it, and build discovery from it
 removed as their CustomResourceDefinitions change. A `KindDefinition` is a parsed CustomResourceDefinition.
 
 A "stored kind" (class `Kind`) is a type of object as the store keeps it, such as HorizontalPodAutoscaler. A
-"form" or "resource" (class `Resource`) is that kind in one API group and version, such as autoscaling/v1 or
-autoscaling/v2. A form's attribute `stored` is its `Kind`.
+"form" is that kind in one API group and version, such as autoscaling/v1 or autoscaling/v2. "Resource" means
+the same, and is the name of the class. A form's attribute `stored` is its `Kind`.
 """
 
 import re
@@ -87,7 +87,7 @@ class Registry:
         return self._by_kind.get((group, kind))
 
     def resources(self, group: str | None = None) -> Sequence[Resource]:
-        """Returns the served forms in discovery order: by group, preferred version, and plural."""
+        """Returns the served forms in discovery order: by group, then by `version_rank`, then by plural."""
         if group is not None:
             return sorted(self._by_group.get(group, ()), key=_discovery_sort_key)
         if self._resources is None:

@@ -31,6 +31,7 @@ class CompiledValidationRule(NamedTuple):
     # The same for `messageExpression`. None if the rule has none, or if `program` is an error.
     message: cel.Program | str | None
     # The rule's `fieldPath` as a tuple of field names: where a failure is reported, relative to the node.
+    # These steps of a path are unrelated to the steps of the budget.
     field_path_steps: Path
 
     @property
@@ -41,6 +42,7 @@ class CompiledValidationRule(NamedTuple):
 
 def self_type(node: SchemaNode, is_root: bool) -> cel.SchemaType | None:
     """Returns the type of `self` in a node's rules, or None if the schema gives its values no CEL type."""
+    # `cel` reads JSON schemas, not nodes. It calls `_expand_node` to convert each `{"node": ...}` to one.
     return cel.type_of_schema({"node": node}, resource_root=is_root, resolve=_expand_node)
 
 

@@ -3,7 +3,7 @@
 The fallback is part of the node agent (Orchestra's kubelet), and Kubernetes has nothing like it. It gives
 each Service a loopback address (`services.py`), and writes the Services' names into the pods' /etc/hosts
 (`hosts_files.py`). `node_network.py` turns it on if no nftables rules translate cluster IPs in the host
-network. `services.py` and `hosts_files.py` are not imported before that.
+network.
 
 The host network is used by pods with hostNetwork, and by all pods of a node that has no pod network.
 """
@@ -33,9 +33,9 @@ log = get_logger("agent.proxy")
 class Fallback:
     """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
 
-    `proxy` is the agent's userspace proxy. It listens on the node ports and the loopback addresses, and its
-    `sync` method applies changes to them. `pods` returns the pods on the host network, and `record` records
-    an Event about a Service.
+    `proxy` is the agent's userspace proxy, which listens on the node ports and the loopback addresses. It
+    opens and closes these sockets when its `sync` method is called. `pods` returns the pods on the host
+    network, and `record` records an Event about a Service.
 
     `save` persists each Service's loopback address and ports. It is called with a function that returns that
     state as bytes. After a restart, the agent passes these bytes to `restore`.
@@ -81,6 +81,7 @@ class Fallback:
         `runtime` is the container runtime, which opens a pod's /etc/hosts for rewriting. `nodes` has the name
         and the addresses of the cluster's nodes.
         """
+        # Imported late, so that an agent that never needs the fallback does not load them.
         from orchestra_agent.network.fallback.hosts_files import HostsFiles
         from orchestra_agent.network.fallback.services import LoopbackServices
 
@@ -128,7 +129,7 @@ class Fallback:
             await first_of(self._switched.wait(), *parts)
 
     def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Returns a pair for each port of a Service: the loopback address and port for it, and its spec."""
+        """Returns the loopback address and port for each port of a Service, paired with that ServicePort."""
         return self._services.places(service) if self._services is not None else []
 
     async def write_names(self, pod: core.Pod) -> None:

@@ -58,8 +58,8 @@ class LoadReporter:
                 # the sampler closes the cgroup files of the pods that are no longer followed.
                 self._may_have_pods.clear()
             samples = await self._sampler.sample(uids)
-            # `step` adds the samples, and returns a report that must not wait for a query. It lists each pod
-            # that has its first measurement, can no longer be measured, or has a sharp rise in load.
+            # `step` adds the samples, and returns the loads to report at once, without a LoadQuery: those of
+            # pods that have their first measurement, can no longer be measured, or have a sharp rise in load.
             report = self._watch.step(self._clock.monotonic_ns(), samples)
             if report.pods:
                 self._send(report)

@@ -22,7 +22,7 @@ class DiskUse(NamedTuple):
 def disk_use(path: str | os.PathLike[str]) -> DiskUse:
     """Adds up everything in a directory that is on the same file system.
 
-    As under the kubelet, a file with several hard links counts once. Unreadable entries are skipped.
+    A file with several hard links counts once. Unreadable entries are skipped.
     """
     try:
         device = os.lstat(path).st_dev

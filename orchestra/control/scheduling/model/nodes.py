@@ -162,9 +162,9 @@ class NumberedNodes:
         # Which nodes have each image: {image name: {size in bytes: the nodes that report this size}}.
         self.images: dict[str, NodesByValue] = {}
         # Limits the CPU time spent on one attempt to schedule a pod. When the budget is used up, its `spend`
-        # raises DecisionPaused, and the scheduler queues the pod again.
+        # raises the exception DecisionPaused, and the scheduler tries that pod again later.
         self.work_budget = WorkBudget()
-        # Logs the numbers of the nodes that have changed. Changes of their pods do not count.
+        # The numbers of the nodes that were added, removed or updated. Changes of a node's pods are left out.
         self._changes = ChangeLog()
         self._partitions: OrderedDict[Hashable, _Partition] = OrderedDict()
 

@@ -5,7 +5,7 @@ schema of a value. An "embedded resource" is a value with `x-kubernetes-embedded
 limits CPU time, in steps of about a microsecond. A "fault" is a validation error that is not yet formatted.
 
 A `Validator` checks a value against its schema, and a `RuleRunner` evaluates the CEL rules. Each takes a
-`ChangeDetector`, which compares a value with its old value and caches the results.
+`ChangeDetector`, which tells it whether a value differs from its old value in an update.
 """
 
 from typing import Any
@@ -73,7 +73,7 @@ def _check_metadata_default(errors: FieldErrors, default: Any, path: str, metada
 def _check_no_unknown_fields(errors: FieldErrors, node: SchemaNode, path: str) -> None:
     # The pruner removes unknown fields in place, and records them in `problems` unless it is quiet.
     pruner = Pruner(quiet=False)
-    # A deep copy, in which a float such as 1.0 becomes an integer.
+    # `normalized` returns a deep copy, so that pruning leaves the default itself unchanged.
     copy = normalized(node.default)
     keep_unknown = node.preserves_unknown  # x-kubernetes-preserve-unknown-fields
     if type(copy) is dict:

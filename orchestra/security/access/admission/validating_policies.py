@@ -44,7 +44,7 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Access
         check.subresource,
         path=check.path,
     )
-    # Orchestra's controllers use the user names of Kubernetes' controllers, but have no RBAC bindings here.
+    # Orchestra's controllers use the user names of Kubernetes' controllers, but get no RBAC bindings.
     # `allows_controller` answers for these users from a hard-coded table of Kubernetes' controller roles.
     if allows_controller(user, attributes):
         return AccessDecision(True, "allowed by the role of this controller in Kubernetes")

@@ -53,7 +53,8 @@ class MemberFiles:
             )
         except BaseException:
             log_io.close()
-            # If the caller was cancelled, the thread may have opened and locked the directory.
+            # If the caller was cancelled, the thread still ran the operation, and `close` has waited for it.
+            # So the directory may be open and locked.
             for directory in opened:
                 directory.close()
             raise

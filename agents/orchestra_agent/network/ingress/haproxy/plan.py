@@ -67,7 +67,7 @@ RELEASED_MARK: Final = "/r"
 
 
 class Frontend(NamedTuple):
-    """The settings of a front that only a reload can change."""
+    """The settings of a front that HAProxy cannot change without reloading its configuration."""
 
     port: int
     tls: bool
@@ -81,7 +81,7 @@ class Frontend(NamedTuple):
 
 
 class Pool(NamedTuple):
-    """A backend with its endpoints."""
+    """A HAProxy backend together with its servers, which are a Service's endpoints."""
 
     # The lines of the backend's section, without its servers.
     rules: str
@@ -134,11 +134,15 @@ class ProxyPlanner:
         self._pems: dict[str, Pem] = {}
 
     def plan(self, desired: DesiredConfig, rejected: Mapping[str, str]) -> ProxyPlan:
-        """Compiles a plan. `rejected` has the reason for each rejected snippet and certificate digest."""
+        """Compiles a plan.
+
+        `rejected` has what HAProxy has rejected earlier, which the plan leaves out. It maps each such snippet
+        or certificate digest to the reason.
+        """
         plan = ProxyPlan()
         backends = self._add_hosts(desired, rejected, plan)
         # The backends for errors, redirects to HTTPS and fixed responses exist even while no rule uses them,
-        # so that adding the first such rule needs no reload.
+        # so that adding the first such rule needs no reload. Their lines need no validation as snippets.
         for backend in permanent_backends(listener.front for listener in desired.listeners.values()):
             backends[backend.key] = backend
             plan.snippets.discard(backend.rules)
@@ -151,8 +155,8 @@ class ProxyPlanner:
     ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
         backends: dict[str, BackendSpec] = {}
-        # `isolate_hosts` keeps one namespace's Ingress for *.b.com from getting the requests for another
-        # namespace's a.b.com that match none of that host's rules.
+        # If a request for a.b.com matches none of that host's rules, it normally falls through to *.b.com.
+        # `isolate_hosts` turns that off if it would pass an Ingress's requests to another tenant's namespace.
         for host_key, host in tenancy.isolate_hosts(desired.hosts).items():
             front_name = host_key[0]
             if (listener := desired.listeners.get(front_name)) is None:
@@ -227,6 +231,7 @@ class ProxyPlanner:
                 }
                 default = certificates.certificate_file(chosen[""]) if "" in chosen else ""
             addresses = " ".join(sorted(host_port(*address) for address in listener.addresses))
+            # `moved_ports` maps a configured port to the port at which this node listens instead.
             plan.frontends[frontend_name] = Frontend(
                 front.port, front.tls, addresses, default, front.moved_ports.get(front.port, 0)
             )
@@ -253,8 +258,8 @@ def _pool(
         except ValueError:
             if len(endpoints) > 1 or not _DNS_NAME.fullmatch(address):
                 continue
-            # This is the DNS name of an ExternalName Service. The added rules set the request's destination,
-            # to which a server with the address 0.0.0.0 connects.
+            # This is the DNS name of an ExternalName Service. The added rules resolve it, and set the
+            # request's destination. The server address 0.0.0.0 tells HAProxy to connect to that destination.
             rules += _dns_rules(address, port)
             ip = ipaddress.ip_address(0)
             port = 0
@@ -263,7 +268,8 @@ def _pool(
         for source in sources:
             if (":" in source) == (ip.version == 6) and not ip.is_loopback:
                 arguments += f" source {host_port(source, 0)}"
-        # The arguments are part of the name, because a running server cannot change them.
+        # HAProxy's runtime API cannot change all of a server's arguments. So the name includes their hash,
+        # and changed arguments result in a new server.
         name = re.sub(r"[^\w.:]", "", arguments.partition(" ")[0])
         servers[f"{name}-{hashlib.sha256(arguments.encode()).hexdigest()[:6]}"] = arguments
     if release_key:

@@ -72,7 +72,8 @@ class Hierarchies(StatePart):
         self._all: list[_Hierarchy] = []
         # The hierarchies that containers see: that of cgroup v2, or else all of v1.
         self._shown: list[_Hierarchy] = []
-        # The names of the containers (POD/CONTAINER) and of the pods (POD) that have extra cgroups.
+        # The names of the containers (POD/CONTAINER) and of the pods (POD) that have extra cgroups. Despite
+        # the attribute's name, a confined container may have them only in the hierarchies of `_shown`.
         self.in_all_hierarchies: set[str] = set()
 
     def find(
@@ -81,8 +82,8 @@ class Hierarchies(StatePart):
         """Finds the hierarchies.
 
         `agent_groups` has the mount point and the directory of the agent's cgroup, by controller ("" for
-        cgroup v2). `node_groups` has the directory of the node's cgroup by controller, and `name` is that
-        cgroup's name.
+        cgroup v2). `node_groups` has the directory of the node's cgroup, for the controllers in which every
+        container has a cgroup. In the other hierarchies, the node's cgroup is `name` below the agent's.
         """
         by_mount_point: dict[str, _Hierarchy] = {}
         for controller, (point, agent_group) in agent_groups.items():
@@ -104,9 +105,11 @@ class Hierarchies(StatePart):
         """Creates the extra cgroups that a container needs, and returns what `mount_view` is to mount for it.
 
         `config` has the settings of the container's process. `host_pids` is the pod's hostPID.
-        `devices_group` is the directory of the container's cgroup in the devices controller, or "" if it has
-        none. The result is a list of mounts, each (name below /sys/fs/cgroup, a cgroup's directory,
-        writable), and whether the container gets a cgroup namespace.
+        `devices_group` is the directory of the container's cgroup in the devices controller of v1, or "" if
+        it has none. Other containers may share that cgroup (see `may_share_groups`).
+
+        The result is a list of mounts, each (name below /sys/fs/cgroup, a cgroup's directory, writable), and
+        whether the container gets a cgroup namespace.
         """
         security = security_of(config)
         is_privileged = security["privileged"]
@@ -118,17 +121,17 @@ class Hierarchies(StatePart):
         elif is_confined:
             self._create_extra_groups(group, self._shown)
         is_unified = any(each.is_unified for each in self._shown)
-        if is_unified and is_privileged and (host_pids or _mounts_node_cgroups(config["mounts"])):
+        if is_unified and is_privileged and (host_pids or _has_cgroupfs_volume(config["mounts"])):
             # Such a container manages the node, as a monitoring or CNI daemon does, and sees all cgroups.
             return [("", self._shown[0].mount_point, True)], False
         mounts = []
-        is_in_all = group in self.in_all_hierarchies
+        has_extra_groups = group in self.in_all_hierarchies
         for each in self._shown:
             name = "" if is_unified else os.path.basename(each.mount_point)
             container_group = f"{each.node_group}/{group}"
             if each.has_devices and devices_group:
                 mounts.append((name, devices_group, False))
-            elif each.is_always_used or (is_in_all and os.path.isdir(container_group)):
+            elif each.is_always_used or (has_extra_groups and os.path.isdir(container_group)):
                 mounts.append((name, container_group, is_privileged))
             elif not is_confined:
                 mounts.append((name, each.agent_group, False))
@@ -184,7 +187,7 @@ def may_share_groups(security: SecuritySettings) -> bool:
     return not _may_manage(security) and not security["confined"]
 
 
-def _mounts_node_cgroups(mounts: Sequence[MountRow]) -> bool:
+def _has_cgroupfs_volume(mounts: Sequence[MountRow]) -> bool:
     """Whether the source of a volume mount contains /sys/fs/cgroup, or lies in it."""
     sources = (f"{os.path.realpath(source).rstrip('/')}/" for source, *_ in mounts)
     return any(

@@ -4,11 +4,12 @@ Users and groups are those of the container's own /etc/passwd and /etc/group. Th
 name:password:uid:gid:comment:home:shell in the first, and name:password:gid:members in the second.
 
 This runs in a child of the spawner, the process that starts a node's containers for the agent (the node's
-daemon, like the kubelet). Besides the keys that mirror a securityContext, the dictionary `security` has these
-(`protocol.SecuritySettings` documents all):
+daemon, like the kubelet). The dictionary `security` has `user`, `group` and `groups` (the supplementary
+groups), and these keys (`protocol.SecuritySettings` documents all):
 
     capabilities    a mask with one bit for each capability that the container gets
     is_ambient      whether they become ambient capabilities, so that a user other than root has them too
+    new_privileges  the securityContext's allowPrivilegeEscalation
     is_batch        whether the process gets the scheduling policy SCHED_BATCH
     image_user      the image's USER[:GROUP], which applies where `user` or `group` is None
     of_image        whether the container has an image (Orchestra can also run a program of the node itself)
@@ -37,8 +38,10 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import SecuritySettings
 
+# The number of bits in a mask of capabilities.
 _CAPABILITIES_MAX = 64
-# A cache of compiled default seccomp filters, by the values of `capabilities` and `of_image`.
+# A cache of compiled default seccomp filters, by the values of `capabilities` and `of_image`. The filter for
+# a container with an image denies more system calls.
 _filters: dict[tuple[int, bool], bytes] = {}
 _CACHED_FILTERS_MAX = 64
 # The most bytes that are read of a container's /etc/passwd or /etc/group.
@@ -54,7 +57,6 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
     # file descriptors through /proc. Clearing the "dumpable" attribute with prctl(2) prevents that.
     syscalls.forbid_tracing()
     is_root = os.geteuid() == 0
-    # `new_privileges` is allowPrivilegeEscalation.
     if seccomp_filter and security["new_privileges"] and is_root:
         # Without no_new_privs, installing a filter takes CAP_SYS_ADMIN (see seccomp(2)). So it has to happen
         # before the capabilities are dropped.
@@ -67,10 +69,11 @@ def restrict(security: SecuritySettings, seccomp_filter: bytes) -> None:
     # Switching from root to another user clears the capabilities, unless `keep_capabilities`
     # (PR_SET_KEEPCAPS) is called first. An image's program may have file capabilities (setcap). Under
     # no_new_privs, it gets them at exec only if the process has them already, so they must survive the
-    # switch. A non-root user still loses all other capabilities at exec, except the ambient ones.
+    # switch. After exec, a non-root user has only those file capabilities, or the ambient capabilities.
     keeps_capabilities = is_root and security["of_image"]
     if keeps_capabilities:
         syscalls.keep_capabilities()
+        # This is unrelated to capabilities, but applies to the same containers.
         _leave_keyring()
     is_ambient = is_root and bool(mask and security["is_ambient"])
     if is_ambient:
@@ -126,7 +129,7 @@ def use_image_user(security: SecuritySettings) -> None:
     root_fd = None
     if security["hides_accounts"]:
         # open_tree(2) clones the root mount without the volumes that are mounted in it. Before Linux 5.2 that
-        # fails, and the volume's files are used instead.
+        # fails, and /etc/passwd and /etc/group are read with the volumes mounted over them.
         with contextlib.suppress(OSError):
             root_fd = syscalls.clone_mount("/")
     try:
