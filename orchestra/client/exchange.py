@@ -3,8 +3,9 @@
 Each stream is one call of the gRPC method `Streams.Open` at an API server. `Client.exec`, `attach` and
 `connect` return an `Exchange`.
 
-An `endpoint` is the gRPC channel to one API server. `Exchange` inherits these members from `Stream`:
-`_begin` stores a new gRPC call in `_call`, and `close` cancels that call and sets `_closed`.
+An `endpoint` is the gRPC channel to one API server. `Connection.endpoint` returns the one to use now.
+`Exchange` inherits these members from `Stream`: `_begin` stores a new gRPC call in `_call`, and `close`
+cancels that call and sets `_closed`.
 """
 
 import asyncio
@@ -84,14 +85,14 @@ class Exchange(Stream):
                 # The first response only confirms that the stream is open.
                 await self._read()
             except _Failed as failure:
-                # A retry is safe if the request was never sent, or if the server's error says that it had no
-                # effect (`not_done`).
+                # A retry is safe if the request was never sent. It is also safe if the server has set the
+                # flag `not_done` in its error, which guarantees that the request had no effect.
                 if not (failure.unsent or failure.api_error.not_done):
                     raise failure.api_error from None
                 # The next attempt goes to the next API server.
                 self._connection.fail_over(endpoint)
-                # A server that has answered "no effect" may only be waiting for the servers to elect a new
-                # leader. So with `answered=True`, the retries may go on for as long as an election takes.
+                # Orchestra's API servers elect a leader, and one that answers with `not_done` may be waiting
+                # for a new one. With `answered=True`, the retries may last as long as an election takes.
                 if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:

@@ -72,8 +72,8 @@ class LockService:
                 if not found.kvs or found.kvs[0].create_revision != own_revision:
                     raise EtcdError(SESSION_EXPIRED)
             except BaseException:
-                # Leave the queue by deleting the caller's key. `guards` is the condition for the deletion:
-                # the key has not been created again meanwhile.
+                # Give up waiting: delete the caller's key. `guards` makes the deletion conditional on the
+                # key's create revision, so that a key that was created again meanwhile is kept.
                 await clean_up(self._store, DeleteRange(key), guards=(created_at(key, own_revision),))
                 raise
         return pb.LockResponse(header=self._headers.at_revision(revision), key=key)

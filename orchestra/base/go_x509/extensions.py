@@ -5,9 +5,10 @@ parsed only because Go refuses a certificate in which they are malformed. `certi
 
 A `DerReader` is a cursor in the DER elements of the bytes `data`. `bool(reader)` is True while elements are
 left. `is_at` tests the tag of the next element. `enter` returns a reader for the content of the next element,
-by default a SEQUENCE. `malformed` returns the error "x509: malformed WHAT", where `what` is the reader's name
-for its part of the certificate. The context-specific tag [n] is `PRIMITIVE + n` or `CONSTRUCTED + n`, so
-either constant by itself is [0].
+by default a SEQUENCE. `malformed` returns the error "x509: malformed ...", which ends with the reader's label
+`what`, such as "extension 2.5.29.19".
+
+The context-specific tag [n] is `PRIMITIVE + n` or `CONSTRUCTED + n`, so either constant by itself is [0].
 """
 
 import ipaddress
@@ -227,6 +228,7 @@ def _inhibit_any_policy(parsed: Extensions, value: DerReader) -> None:
 
 
 def _distribution_points(parsed: Extensions, value: DerReader) -> None:
+    """Only checks that the CRL distribution points are well-formed."""
     entries = value.enter()
     while entries:
         point = entries.enter()
@@ -238,6 +240,7 @@ def _distribution_points(parsed: Extensions, value: DerReader) -> None:
 
 
 def _authority_info_access(parsed: Extensions, value: DerReader) -> None:
+    """Only checks that the extension is well-formed."""
     entries = value.enter()
     while entries:
         access = entries.enter()

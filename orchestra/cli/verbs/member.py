@@ -2,7 +2,7 @@
 
 It resembles `etcdctl member`. The masters (control plane servers) form one Raft group, of which each is a
 "member". A "learner" is a member that receives the log but does not vote. A member is `active` if the leader
-has heard from it recently, and only the leader sets that field.
+has heard from it recently. In the member list from any other master than the leader, that field is unset.
 
 A `Session` is one run of the command, with its arguments, its output streams and its API client.
 """
@@ -93,7 +93,7 @@ async def fetch_members_with_health(session: Session) -> api.MembersResponse:
     leader = next((member for member in response.members if member.leader), None)
     if leader is not None:
         if leader.HasField("active"):
-            # The leader itself has answered.
+            # `active` is set, so the response came from the leader itself.
             return response
         view = await fetch_members_from(session, leader.api_address) if leader.api_address else None
         if view is not None and view.members:
@@ -137,10 +137,12 @@ async def _add(session: Session) -> int:
     output_format = _output_format(session)
     if len(session.arguments) != 1:
         raise UsageError("exactly one NAME, the new master's, is required")
-    new = session.arguments[0]
-    name_error = dns_subdomain(new)
+    new_name = session.arguments[0]
+    name_error = dns_subdomain(new_name)
     if name_error:
-        raise UsageError(f'''a master's name takes lower case letters, digits, "-" and "."; got "{new}"''')
+        raise UsageError(
+            f'''a master's name takes lower case letters, digits, "-" and "."; got "{new_name}"'''
+        )
     if not options.peer_addresses:
         raise UsageError("--peer-addresses is required: the new master's HOST:PORT for the other masters")
     from orchestra.aio.rpc.channel import check_address
@@ -148,18 +150,19 @@ async def _add(session: Session) -> int:
     for address in options.peer_addresses:
         check_address(address)
     client = session.client
-    response = await client.add_member(new, options.peer_addresses, learner=options.learner)
+    response = await client.add_member(new_name, options.peer_addresses, learner=options.learner)
     if output_format:
         _print_members(session, response, output_format)
         return 0
     # `response.added` is the new member's ID.
     added = find_member(response, response.added)
     suffix = " as learner" if added.learner else ""
-    session.print_line(f"Member {added.id} ({new}) added to cluster {response.cluster}{suffix}")
+    session.print_line(f"Member {added.id} ({new_name}) added to cluster {response.cluster}{suffix}")
+    # The API addresses that this command was told to use, separated by commas.
     configured_addresses = session.settings.server
     api_addresses = ",".join(m.api_address for m in response.members if m.api_address) or configured_addresses
     session.print_line(
-        f"Start it with:\n  orchestra master --name {new} --listen HOST:PORT "
+        f"Start it with:\n  orchestra master --name {new_name} --listen HOST:PORT "
         f"--peer-listen {options.peer_addresses[0]} --join {api_addresses}"
     )
     if not all(map(is_loopback, options.peer_addresses)):

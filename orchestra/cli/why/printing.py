@@ -20,9 +20,9 @@ passes this module a `SchedulingResult` (`result`), which contains a `Scheduling
   other nodes that reject the DaemonSet's pods, with their reasons. For other workloads it is empty.
 - A reason has a category (`kind`), the resource, taint or label that it is about (`key`), and the `pods` that
   cause it. For a resource, it has the amount that the pod requests (`asked`) and the amount that is `free`.
-- `answer.uses` helps to spot requests that are too high. If the pod is rejected for lack of cpu, then
-  `uses["cpu"].amount` is the most that one of the workload's running pods really uses. Its `pods` counts the
-  measured pods, and `is_peak` means that the amount is the maximum since they started, not the current usage.
+- `answer.uses` has the measured usage of each resource for whose lack the pod is rejected, to reveal requests
+  that are too high. `amount` is the highest usage among the workload's running pods, and `pods` is how many
+  were measured. With `is_peak`, it is their maximum since they started, and otherwise their current usage.
 - `answer.advice` has the alternative sets of changes that would help. The `outcome.placed` of each is the
   number of the object's pods that have a node after those changes. `answer.is_cut_short` means that the
   search for advice gave up before it had tried everything.
@@ -70,7 +70,7 @@ def answer_text(result: SchedulingResult, namespace: str, node_names: Collection
         ],
         _permission_lines(result),
         [_introduction(result)] if nodes else [],
-        # Without scores, the fitting nodes are listed as having no obstacle that the user may see.
+        # If resources are hidden, each fitting node gets the row "nothing that you may see", and no scores.
         _score_table(fitting, limit) if not result.hidden else _rejection_table(fitting, limit),
         _rejection_table([node for node in nodes if node.reasons], limit),
         _other_nodes_table(result, node_names, limit),
@@ -92,7 +92,7 @@ def short_lines(result: SchedulingResult, namespace: str) -> list[str]:
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
     metadata = result.asked.metadata
     namespace_flags = ["-n", metadata.namespace] if metadata.namespace != namespace else []
-    # The suggested command repeats flags such as --context, so that it reaches the same cluster.
+    # The user's own --context and --server flags, so that the suggested command reaches the same cluster.
     cluster_flags = answer.subject.flags
     command_line = ["orchestra", "why", target_of(result.asked), *namespace_flags, *cluster_flags]
     return [*lines, f"  See: {shlex.join(command_line)}"]
@@ -240,6 +240,7 @@ def _introduction(result: SchedulingResult) -> str:
     if pod.spec.nodeName:
         when = "if it were scheduled again now, "
     else:
+        # "That" refers to the sentences about `answer.holds`, which `answer_text` prints earlier.
         when = "apart from that, " if answer.holds else ""
     return f"{text} {as_sentence(when + count)}."
 

@@ -46,7 +46,7 @@ CardFiller = Callable[[ClusterIndex, ObjectName, IndexEntry, pb.Card], None]
 
 
 def card_of(index: ClusterIndex, name: ObjectName, entry: IndexEntry, fill: CardFiller) -> pb.Card:
-    """Returns the cached card of an entry, or builds it. The entry's health must be known."""
+    """Returns the cached card of an entry, or builds it. The caller must have computed `entry.health`."""
     if entry.card is None:
         assert entry.health is not None
         entry.card = pb.Card(
@@ -105,6 +105,7 @@ def fill_application(index: ClusterIndex, name: ObjectName, entry: IndexEntry, c
         shown.node = row.node
         # `row.revision` is the value of the pod's revision hash label.
         shown.outdated = bool(current_revision) and row.revision != current_revision
+    # `entry.addresses` is a cache. The ClusterIndex resets it to None when it may be outdated.
     if entry.addresses is None:
         services = index.informers.of(kinds.SERVICE).list(name.namespace)
         ingresses = index.informers.of(kinds.INGRESS).list(name.namespace)

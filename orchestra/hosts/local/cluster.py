@@ -4,8 +4,8 @@ The processes are `orchestra master` (the control plane), named m1, m2, ..., and
 each node), named n1, n2, .... A "member" is any of these processes, or the masters' load balancer.
 
 To imitate separate machines, each master and agent gets its own loopback address. The addresses come from an
-`AddressBlock`, a /24 in 127.77.0.0/16 that no other cluster takes while the block's socket `lock` is open. By
-default, however, the masters serve the Kubernetes API on 127.0.0.1, each on its own port.
+`AddressBlock`, a /24 in 127.77.0.0/16. Its attribute `lock` is a socket that keeps other clusters from taking
+the same block. By default, however, the masters serve the Kubernetes API on 127.0.0.1, each on its own port.
 
 `orchestra up`, the benchmarks and the tests use this module.
 """
@@ -48,10 +48,10 @@ log = get_logger("up")
 FIRST_POD_PORT = 10_000
 LAST_POD_PORT = 29_999
 POD_PORTS_PER_AGENT_MAX = 1_000
-# A master is not restarted any more once it has failed MASTER_TRIES times in a row, each time within
-# MASTER_TRY_SECONDS of its start. That happens with a corrupt write-ahead log, for example.
-MASTER_TRIES = 3
-MASTER_TRY_SECONDS = 30.0
+# A master is not restarted any more after this many failures in a row, each within EARLY_FAILURE_SECONDS of
+# its start. That happens with a corrupt write-ahead log, for example.
+MASTER_FAILURES_MAX = 3
+EARLY_FAILURE_SECONDS = 30.0
 # How long a process gets to exit after SIGTERM, before it is killed.
 STOP_SECONDS = 15.0
 # How long `leader` waits for an election.
@@ -78,7 +78,7 @@ class LocalCluster:
         master_flags, agent_flags: Further command-line arguments for each master and each agent.
         store: The etcd:// URL of an external etcd cluster. Without it, the masters store the data themselves.
         etcd: Whether the masters also serve an etcd-compatible API.
-        keep: Whether processes that exit are restarted.
+        keep: Whether to keep the processes running, by restarting each one that exits.
         keeps_volumes: Whether a temporary data directory is left in place if persistent volumes have data.
         balanced: Whether several masters get a load balancer, which then is the cluster's public address.
         verbosity: The log level of the processes (-v).
@@ -312,7 +312,7 @@ class LocalCluster:
 
     async def _watch(self, member: LocalProcess) -> None:
         """Reports each exit of a process, and restarts it with a backoff, until the cluster stops."""
-        # `restart_ms` has the first and the longest delay, or is None for a process that is never restarted.
+        # `restart_ms` has the first and the longest delay before a restart. None would turn restarts off.
         low, high = member.restart_ms or (1, 1)
         backoff = Backoff(low, high)
         # The number of consecutive runs that have ended with an error soon after their start.
@@ -327,11 +327,11 @@ class LocalCluster:
             log_tail = f"; its log ends with:\n{member.log_tail()}" if code > 0 else ""
             self._report(f"{member.name} {how}{log_tail}")
             uptime = time.monotonic() - member.started_at
-            failures = failures + 1 if code > 0 and uptime < MASTER_TRY_SECONDS else 0
+            failures = failures + 1 if code > 0 and uptime < EARLY_FAILURE_SECONDS else 0
             # After a run of more than HEALTHY_SECONDS, the next restart has the shortest delay again.
             if uptime > HEALTHY_SECONDS:
                 backoff.reset()
-            if member.name in self.masters and failures >= MASTER_TRIES:
+            if member.name in self.masters and failures >= MASTER_FAILURES_MAX:
                 self._give_up(member.name)
                 return
             if not self._auto_restart or member.restart_ms is None:
@@ -394,8 +394,8 @@ class LocalCluster:
         """Returns the ids of a member's process and of its descendants.
 
         An agent starts containers through a helper process, its "spawner". When not run as root, the spawner
-        is no descendant of the agent. It is marked with the node's tag, a random number that is also stored
-        in the file `files.tag`. `spawners` finds it by that mark.
+        forks and its first process exits, so it is no descendant of the agent. `spawners` searches /proc for
+        it by the node's "tag": a random number from the file `files.tag`, with which the spawner is marked.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners

@@ -22,8 +22,8 @@ from orchestra.objects.validation.addresses import cidr_problem
 # The route flags RTF_GATEWAY and RTF_REJECT. Source: linux/route.h.
 _GATEWAY = 0x2
 _REJECT = 0x200
-# The shortest prefix that counts as a network, by IP version. A wider route is treated as a default route.
-# For example, a VPN overrides the default route with 0.0.0.0/1 and 128.0.0.0/1.
+# By IP version: `routes` omits a route with a shorter prefix than this, because it leads to no particular
+# network. For example, a VPN overrides the default route with 0.0.0.0/1 and 128.0.0.0/1.
 _PREFIX_MIN: Final = {4: 8, 6: 16}
 # The name of the abstract Unix socket that serves as a lock, and the prefix of the reservations' sockets.
 _SOCKET: Final = "orchestra-range"
@@ -46,12 +46,12 @@ class KernelRoute(NamedTuple):
 
 
 def routes() -> list[KernelRoute]:
-    """Returns the machine's routes, without default routes and reject or blackhole routes."""
+    """Returns the machine's routes, except very wide ones (see _PREFIX_MIN) and reject or blackhole ones."""
     return [each for each in _all_routes() if each.network.prefixlen >= _PREFIX_MIN[each.network.version]]
 
 
 def uplink_networks() -> list[Network]:
-    """Returns the directly connected networks of the devices that have a default route."""
+    """Returns the directly connected networks of the devices that have a default route (prefix length 0)."""
     devices = {each.device for each in _all_routes() if not each.network.prefixlen}
     return [each.network for each in routes() if each.is_direct and each.device in devices]
 

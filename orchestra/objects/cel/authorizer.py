@@ -12,8 +12,8 @@ from orchestra.base.records import dataclass
 from orchestra.objects.cel.types import object_type
 from orchestra.objects.cel.values import Opaque
 
-# These CEL types have no fields. Their values derive from `Opaque`, which means that an expression can use
-# them only through methods. Such a value's `type_name` is the name of its CEL type.
+# These CEL types have no fields, so an expression can only call their methods. `Opaque` is the Python base
+# class for values of such types. A subclass sets `type_name` to the name of its CEL type.
 AUTHORIZER: Final = object_type("kubernetes.authorization.Authorizer", {})
 PATH_CHECK: Final = object_type("kubernetes.authorization.PathCheck", {})
 GROUP_CHECK: Final = object_type("kubernetes.authorization.GroupCheck", {})

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from orchestra.objects.cel.patterns import Pattern
 
-# Kubernetes' limits for one expression, and for all expressions of one object or one admission policy.
+# Kubernetes' limit for one evaluation of one expression.
 CALL_COST_MAX: Final = 1_000_000
+# Kubernetes' limit for all expressions of one object or one admission policy together.
 REQUEST_COST_MAX: Final = 10_000_000
 # This much cost takes about ten milliseconds. To avoid blocking the event loop, callers first evaluate with a
 # budget of this size. If it runs out, they evaluate again in a thread with the full budget.
@@ -43,7 +44,7 @@ class CostBudget:
 
 
 class EvalLimitReached(Exception):
-    """Aborts an evaluation that has no cost or work left.
+    """Aborts an evaluation that has no cost or work left. It never gets past `Program.evaluate`.
 
     It is not an EvalError (an ordinary CEL error, such as a division by zero), because `||` and `&&` ignore
     those if the other operand decides the result.

@@ -2,7 +2,7 @@
 
 Decoding finds the built-in kind by those two fields. Each kind is stored in one API version. Any other
 version that is served is called a "view", such as `autoscaling/v1` for HorizontalPodAutoscalers. A view's
-attribute `stored` is the kind that it belongs to, and `to_stored` converts an object to the stored version.
+attribute `stored` is the same kind in its stored version, and `to_stored` converts an object to that version.
 
 A `FieldProblem` locates an error by a tuple of keys and indexes. A `Violation` is the form for API errors,
 like Kubernetes' StatusCause, with a path such as `spec.containers[0]`.
@@ -22,7 +22,7 @@ from orchestra.objects.codec.problems import (
     TYPE_INVALID,
     FieldProblem,
     describe_value,
-)  # fmt: skip
+)
 from orchestra.objects.codec.schema import schema_of
 from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.kinds.resources import VIEWS, view_for, view_of_message
@@ -48,7 +48,8 @@ def to_manifest(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
     With `fill_required`, required fields that are unset are written with their zero values.
     """
     body = to_json(obj, fill_required=fill_required)
-    # All custom resources share one message type (`is_custom`), so each holds its own apiVersion and kind.
+    # All custom resources share one protobuf type, for which `is_custom` is true. So their apiVersion and
+    # kind are fields of the object, and do not follow from its type.
     custom: Any = obj
     type_names = (custom.apiVersion, custom.kind) if schema_of(type(obj)).is_custom else type_meta(type(obj))
     if type_names is None:

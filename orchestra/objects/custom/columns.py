@@ -30,7 +30,7 @@ Column = apiextensions.CustomResourceColumnDefinition
 PATH_CHARS_MAX: Final = 1024
 COLUMNS_MAX: Final = 256
 # These limit how many JSON values the JSONPath searches of one row may visit in total: _VISITS_PER_COLUMN for
-# each column, plus an allowance that grows with the object's size, up to _SIZE_VISITS_MAX.
+# each column, plus 4 for each byte of the object, up to _SIZE_VISITS_MAX. Beyond that, cells stay empty.
 _VISITS_PER_COLUMN: Final = 16
 _SIZE_VISITS_MAX: Final = 50_000
 # Once a row's text exceeds the size of its object by this much, the remaining cells stay empty.

@@ -55,8 +55,8 @@ _LOSS_OF_A_PAIR: Final = (
 def send_only_nodes(ready: Sequence[core.Node]) -> list[str]:
     """Returns the names of the unready nodes that can send packets to a ready node, but not receive from it.
 
-    It reads the reports of the `ready` nodes. PacketsDoNotArrive means that the reporting node gets packets
-    from the node `fault.peer`, but that its own packets do not arrive there.
+    They are the peers that the `ready` nodes report with PacketsDoNotArrive. That fault means that the
+    reporting node gets packets from the node `fault.peer`, but that its own packets do not arrive there.
     """
     senders = {
         fault.peer for _, fault in _reported_faults(ready) if fault.type is PathFaultType.PacketsDoNotArrive
@@ -117,6 +117,7 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         reports = [each for each in reports if each not in covered]
         is_pair = fault_type is PathFaultType.PacketLoss and len(peers[worst]) == 1
         problem, remedy = _LOSS_OF_A_PAIR if is_pair else _TEXTS[fault_type]
+        # `fault.percent` is the share of probes that got no answer. Only PacketLoss sets and prints it.
         loss_percent = round(sum(fault.percent for _, fault in covered) / len(covered))
         yield Finding(
             problem.format(node=worst, others=abbreviate_names(sorted(peers[worst])), percent=loss_percent),

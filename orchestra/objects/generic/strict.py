@@ -1,11 +1,11 @@
 """Rules of Kubernetes that only "strict" writes of objects must obey.
 
 Orchestra has a gRPC API besides Kubernetes' REST API. A write is strict if it comes through REST, or if it
-writes a custom object through gRPC. The others, such as a write of a Pod through gRPC, are exempt because
+writes a custom resource through gRPC. The others, such as a write of a Pod through gRPC, are exempt because
 existing programs rely on release 0.4.0, which did not check these rules.
 
-The object store and the REST API call these functions. `strategy_of(kind)` returns the settings that differ
-between kinds. The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
+The object store and the REST API call these functions. `strategy_of(kind)` returns a kind's own rules, like
+Kubernetes' REST strategies. The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
 """
 
 from collections.abc import Callable, Mapping
@@ -151,7 +151,7 @@ def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
         return []
     new_errors = FieldErrors()
     old_errors = FieldErrors()
-    # The name cannot have changed, so it is not checked again.
+    # No subresource writes the name, so it is not checked again.
     validate_metadata(new_errors, new.metadata, kind_of(new), name_check=lambda name: None)
     validate_metadata(old_errors, old.metadata, kind_of(old), name_check=lambda name: None)
     return [each for each in new_errors.violations if each not in old_errors.violations]
@@ -184,6 +184,7 @@ def delete_options(
     uses_default_policy = (
         not policy and not checked.HasField("orphanDependents") and not metadata.HasField("deletionTimestamp")
     )
+    # For some kinds, such as Job, a delete without a propagation policy leaves the dependents in place.
     if (
         uses_default_policy
         and strategy_of(kind).orphans_by_default

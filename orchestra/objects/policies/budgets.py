@@ -24,7 +24,7 @@ Lookup = Callable[[Kind[Any], str], "ScalableObject | None"]
 
 # status.disruptedPods lists the pods whose eviction has been granted but that are not deleted yet. Such a pod
 # is left out of currentHealthy. Its entry expires after this time, in case the deletion never happens.
-DISRUPTED_NS: Final = 120_000_000_000
+DISRUPTED_POD_TIMEOUT_NS: Final = 120_000_000_000
 _ALLOWED: Final = "DisruptionAllowed"
 _SYNC_FAILED: Final = "SyncFailed"
 _DISRUPTION_TARGET: Final = "DisruptionTarget"
@@ -55,8 +55,8 @@ def is_healthy(pod: core.Pod) -> bool:
     return is_protected(pod) and is_ready(pod)
 
 
-def needs_replicas(budget: policy.PodDisruptionBudget) -> bool:
-    """Whether the budget is relative to the replicas that the pods' controllers want."""
+def depends_on_replicas(budget: policy.PodDisruptionBudget) -> bool:
+    """Whether the budget is relative to the sum of the desired replicas of the pods' controllers."""
     # A minAvailable that is a string is a percentage.
     return budget.spec.HasField("maxUnavailable") or intstr.is_string(budget.spec.minAvailable)
 
@@ -110,7 +110,7 @@ def _expected_and_desired(
 ) -> tuple[int, int]:
     """Returns the values of status.expectedPods and status.desiredHealthy. Raises: _Uncountable."""
     spec = budget.spec
-    expected = _expected_replicas(pods, lookup, custom_replicas) if needs_replicas(budget) else len(pods)
+    expected = _expected_replicas(pods, lookup, custom_replicas) if depends_on_replicas(budget) else len(pods)
     # `intstr.resolve` returns an integer as it is, and turns "25%" into that share of `expected`.
     if spec.HasField("maxUnavailable"):
         return expected, max(0, expected - intstr.resolve(spec.maxUnavailable, expected, round_up=True))
@@ -133,7 +133,7 @@ def status_of(
     status = policy.PodDisruptionBudgetStatus(observedGeneration=budget.metadata.generation, currentHealthy=0)
     for pod in filter(is_protected, pods):
         since = budget.status.disruptedPods.get(pod.metadata.name)
-        if since is not None and now_ns < ns_of(since) + DISRUPTED_NS:
+        if since is not None and now_ns < ns_of(since) + DISRUPTED_POD_TIMEOUT_NS:
             status.disruptedPods[pod.metadata.name].CopyFrom(since)
         elif is_healthy(pod):
             status.currentHealthy += 1

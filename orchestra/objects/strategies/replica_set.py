@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ReplicaSetLike
     from orchestra.pb import meta
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `kubectl explain` and OpenAPI, by type and field. The key "" describes the type itself.
 DOCS = {
     "ReplicaSet": {
         "": "Keeps a number of identical pods running. Most are created by Deployments.",
@@ -54,7 +54,7 @@ ReplicasT = TypeVar("ReplicasT", bound="ReplicaSetLike")
 class ReplicasStrategy(WorkloadStrategy[ReplicasT]):
     """The base class with what the strategies for ReplicaSets and ReplicationControllers share."""
 
-    # Creating an object whose name is not a DNS label causes a warning, which quotes this text.
+    # A name that is not a DNS label gets the warning "this is used in Pod names and hostnames, ...".
     name_is_used_in = "Pod names and hostnames"
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

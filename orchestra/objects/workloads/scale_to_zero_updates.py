@@ -21,7 +21,8 @@ _EMPTY: Final[dict[str, Any]] = {}
 def sets_zero_replicas(manifest: Any) -> bool:
     """Whether an applied manifest explicitly sets 0 replicas.
 
-    A manifest that was saved from a sleeping workload, as by `get -o yaml`, does not count.
+    A manifest that was saved from a sleeping workload, as by `get -o yaml`, does not count. Neither does a
+    malformed one, in which `metadata` or `spec` is not a dict, for example.
     """
     with suppress(AttributeError):
         annotations = manifest.get("metadata", _EMPTY).get("annotations") or _EMPTY
@@ -32,9 +33,11 @@ def sets_zero_replicas(manifest: Any) -> bool:
 def update_sleep_state(new: "ScalableObject", old: "ScalableObject") -> None:
     """Ends the sleep of a workload if the update sets its replicas or changes its template. Changes `new`.
 
-    With an explicit 0, the workload stays at zero and no longer wakes. With a new template it wakes at once,
-    so that the rollout shows whether the template works. It gets the number of replicas that is in ASLEEP on
-    `old`, because an update such as `rollout undo` may have dropped or changed that annotation on `new`.
+    A workload that is explicitly set to 0 replicas stays at zero, and connections no longer wake it.
+
+    A workload with a new template wakes at once, so that the rollout shows whether the template works. Its
+    replicas are read from ASLEEP on `old`, because an update such as `rollout undo` may have dropped or
+    changed that annotation on `new`.
     """
     annotations = new.metadata.annotations
     # Setting 0 replicas on a sleeping workload leaves its spec unchanged. So the code for the scale

@@ -12,14 +12,15 @@ majority has stored it and this member has applied it. This module assembles the
   leader can answer. `leader.ask` sends one. `read_barrier` waits until all answered writes are applied here.
 - `LeaderService` answers `pb.Ask`s on the leader. It passes membership changes to `Reconfiguration`.
 - `MemberLinks` keeps the transport connected to all members.
-- `MemberTasks` calls `_fail` if a background task crashes. The other parts register their tasks with `watch`.
+- `MemberTasks` calls `_fail` if a background task crashes. Its method `watch` adds a task to those monitored.
 - `MemberElection` (`self.election`) chooses the master that runs the scheduler and the controllers. When this
   member has become the Raft leader, it writes its master's name and address to the store's "leader key".
   `election.update` rereads that key and the Raft leader. `election.notify` only wakes the election's waiters.
 
 A "mark" names the last log entry that a snapshot includes. A "working leader" is a leader that has applied an
-entry of its own term, and so all earlier ones. "Housekeeping" is the work that only a working leader does:
-its "lessor" expires etcd leases, and it compacts the history. `RoleTracker` starts and stops that work.
+entry of its own term, and so all earlier ones. "Housekeeping" is the work that only a working leader does: it
+compacts the history, and its "lessor" expires the store's leases, which work like etcd's. `RoleTracker`
+starts and stops that work. Its attribute `housekeeping` is None unless this member is a working leader.
 """
 
 import asyncio
@@ -119,9 +120,9 @@ class Member:
         # Tracks whether this member can serve requests. `contact.problem` is "" while it can, and otherwise
         # says that it is cut off from its leader or far behind it.
         self.contact = GroupContact()
-        # Feeds a watchdog thread; the master replaces this no-op. It is called with (term, leader's id) at
-        # each heartbeat interval, or with (0, 0) to turn the watchdog off. If a call is overdue, the event
-        # loop is blocked, and the thread tells the peers that this member is alive, to prevent an election.
+        # The master replaces this no-op with a function that feeds a watchdog thread. Each call shows that
+        # the event loop is running. If a call is overdue, the thread tells the peers that this member is
+        # alive, to prevent an election. The arguments are (term, leader's id), or (0, 0) to turn it off.
         self.report_on_time: Callable[[int, int], None] = lambda term, leader: None
         self._heartbeat_ticks = settings.heartbeat_ticks
         self._tick_count = 0
@@ -154,6 +155,7 @@ class Member:
         self._role_tracker = RoleTracker(
             self.core, self._applier, self._requests, self._tasks, clock, settings.retention, rng
         )
+        # `files.log_io` and `files.snapshot_io` are the threads that write the log and the snapshots.
         self._driver = RaftDriver(
             directory,
             self.core,
@@ -335,8 +337,8 @@ class Member:
 
     def lagging_followers(self) -> Mapping[int, MemberCondition]:
         """Returns the responsive followers that have a slow disk or are far behind. Only the leader knows."""
-        # The seconds of the slowest recent log write, by the id of each follower that has a slow disk. The
-        # transferrer, which hands the leadership to other members, collects these reports.
+        # By the id of each follower that has reported a slow disk: the seconds that its slowest recent write
+        # to the log took. The transferrer, which hands the leadership to other members, collects the reports.
         slow_disks = self._driver.leader_transferrer.slow_disks
         conditions: dict[int, MemberCondition] = {}
         for follower in self.core.progress():
@@ -452,6 +454,7 @@ class Member:
         from orchestra.store.replication.backups.backup import backup_parts
 
         await self._requests.read_barrier()
+        # The machine as it is now, and the mark of the last entry that was applied to it.
         mark, machine = self._driver.applied_state()
         for part in backup_parts(self._files.directory.identity, mark, snapshot(machine)):
             yield part
@@ -499,7 +502,7 @@ class Member:
 
     def _update_contact(self) -> None:
         has_leader = bool(self.core.leader) and self._applier.applied_term == self.core.term
-        # `behind_since` is the time since which linearizable reads have been held up, or None.
+        # `behind_since` is the time since which linearizable reads have been waiting, or None if none waits.
         self.contact.update(
             self._time(), has_leader=has_leader, behind_since=self._requests.reads.behind_since
         )
@@ -523,6 +526,7 @@ class Member:
         self.report_on_time(0, 0)
         self._leader_service.stop()
         self._requests.fail(reason)
+        # This ends every client's watch on keys with StoreUnavailable.
         self.store.fail(reason)
         self.election.fail(reason)
 

@@ -15,7 +15,7 @@ PIECE_BYTES: Final = 1 << 18
 
 
 def decompressed(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Returns the uncompressed pieces of a gzip, zstd or plain stream.
+    """Returns the uncompressed pieces of a gzip, zstd or plain stream. No piece is empty.
 
     A truncated stream is not detected here. The caller detects it by the digest of the uncompressed bytes
     (the layer's diff id). Raises: LayerRejected.

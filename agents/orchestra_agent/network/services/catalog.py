@@ -1,8 +1,8 @@
 """The node agent's in-memory cache of all Services and EndpointSlices.
 
-`daemon/updates.py` fills it with the objects that a master (a control-plane server) sends. The nftables
-rules, the userspace proxy, DNS and the ingress proxy subscribe to its changes. The agent also saves it to
-disk, so that Services keep working when the agent starts while no master is reachable.
+`daemon/updates.py` fills it with the objects that a master (a control-plane server) sends. Other parts of the
+agent, such as the userspace Service proxy and the DNS server, read it. The agent also saves it to disk, so
+that Services keep working when the agent starts while no master is reachable.
 """
 
 from collections.abc import Callable, Collection

@@ -54,11 +54,11 @@ class PortBalancer:
         # which removes all pods of an idle Service, and starts them again for the next connection.
         # The gate holds connections until a pod has started. It is None if the Service cannot scale to zero.
         self.gate: ConnectionGate | None = None
-        # True if the Service can scale to zero, and the restarted agent so far knows it only from its disk.
-        # Its pods may have been removed since then, so connections wait longer for an endpoint.
+        # True if the Service can scale to zero, and the agent has loaded it from disk at startup and has not
+        # yet synced with the control plane. It may have no pods by now, so connections wait longer for one.
         self.may_be_asleep = False
-        # The number of open TCP connections from clients. Unlike `active`, it includes those that have no
-        # endpoint yet.
+        # The next two fields tell whether the Service is idle. This one counts the open TCP connections from
+        # clients. Unlike `active`, it includes those that have no endpoint yet.
         self.open_connections = 0
         # The event loop time at which a TCP connection last ended or a datagram last passed; 0 if never.
         self.used_at = 0.0
@@ -153,7 +153,7 @@ class PortBalancer:
     def futures_for_first_answers(self, addresses: Iterable[Address]) -> list[asyncio.Future[None]]:
         """Returns a future for each endpoint with unanswered connections, done when it has answered all.
 
-        Several callers may get the same future, so do not cancel it.
+        The proxy calls it for endpoints that it removes. Callers may share a future, so do not cancel it.
         """
         loop = asyncio.get_running_loop()
         return [

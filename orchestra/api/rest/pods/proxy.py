@@ -6,10 +6,11 @@ The name in the URL path has the form [SCHEME:]NAME[:PORT]. The request travels 
 
 Unlike Kubernetes, Orchestra can scale a Service's workload to zero while it is idle ("asleep"). A proxied
 request then wakes it, and waits up to HOLD_SECONDS for a ready pod. `service_may_sleep` recognizes such a
-Service by an annotation on its EndpointSlices. `keep_service_awake` wakes the workload, waits for a ready
-endpoint, and keeps the workload from being scaled to zero until its `async with` block ends.
+Service by an annotation on its EndpointSlices. `keep_service_awake` wakes the workload, and keeps it from
+being scaled to zero until its `async with` block ends.
 
 `call.target` is the parsed URL of the API request, whereas a `Target` is the parsed [SCHEME:]NAME[:PORT].
+`Target.number` is that port if it is given as a number.
 """
 
 import asyncio
@@ -96,9 +97,9 @@ class ProxyHandlers:
                     await stack.enter_async_context(
                         keep_service_awake(self._pod_streams, namespace, target.name)
                     )
-                    # The workload may have been just about to sleep, with its endpoints already marked as not
-                    # ready. So poll while `are_connections_held`, which is true if the Service may sleep and
-                    # has no ready endpoint.
+                    # `keep_service_awake` waits for a ready endpoint, but does not guarantee one: the
+                    # workload may have been just about to sleep, with its endpoints already marked as not
+                    # ready. `are_connections_held` is true while the Service may sleep and has none.
                     slices = await self._slices(service)
                     while are_connections_held(slices):
                         await asyncio.sleep(_RETRY_SECONDS)
@@ -124,8 +125,9 @@ class ProxyHandlers:
                 pod = await self._objects.get(POD, call.target.namespace, name)
             except NotFound:
                 continue
-            # Unlike in Kubernetes, the port in an EndpointSlice may be a port of the node that stands in for
-            # the containerPort. The agent needs the containerPort, which `declared_port` returns.
+            # Some Orchestra nodes run all pods in the host's network namespace, and may give a container
+            # another port than its containerPort. The EndpointSlice then has that other port, and
+            # `declared_port` translates it back to the containerPort, which the agent needs.
             return await self._to_pod_port(call, target, pod, declared_port(pod, number))
         raise Unavailable(_no_endpoints_message(call))
 

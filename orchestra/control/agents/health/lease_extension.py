@@ -1,4 +1,4 @@
-"""Lengthens node leases in a large cluster, so that they do not expire while the leader changes.
+"""Lengthens the agents' leases in a large cluster, so that they do not expire while the leader changes.
 
 The leader is the elected control-plane process that runs the controllers. An agent is the daemon on each
 node, like the kubelet. Thousands of agents need tens of seconds to reconnect to a new leader.
@@ -46,7 +46,7 @@ class LeaseExtension:
         self._liveness = liveness
         self._lease_ms = lease_ms
         # The value of KEY. After a failed write, which may or may not have been applied, it is the lower of
-        # the two possible values.
+        # the two possible values. So `grant`, which is limited by it, never grants more than is stored.
         self._stored_ms = 0
         # The revision of KEY when it was last read or written, or 0 if it was absent.
         self._revision = 0
@@ -90,7 +90,7 @@ class LeaseExtension:
         return granted_ms
 
     async def _write(self, extension_ms: int) -> None:
-        # This value remains if the write reports an error.
+        # Assume the lower of the old and the new value until the outcome of the write is known.
         self._stored_ms = min(self._stored_ms, extension_ms)
         # Comparing the revision keeps a delayed write from overwriting a later one.
         unchanged = Compare(KEY, CompareTarget.MOD, CompareResult.EQUAL, self._revision)

@@ -3,8 +3,8 @@
 The status depends on the pods that a budget selects and, for some budgets, on the desired replicas of the
 workloads that own these pods. `orchestra.objects.policies.budgets` computes it.
 
-A `Key` is a budget's namespace and name. `budgets.needs_replicas` tells whether a budget depends on those
-desired replicas: it does if it sets maxUnavailable, or minAvailable as a percentage.
+A `Key` is a budget's namespace and name. `budgets.depends_on_replicas` tells whether a budget depends on
+those desired replicas: it does if it sets maxUnavailable, or minAvailable as a percentage.
 """
 
 from typing import Any, cast
@@ -75,7 +75,7 @@ class BudgetsReconciler:
     def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if self._budgets and (old is None or new is None or _budget_inputs(old) != _budget_inputs(new)):
             namespace = latest(old, new).metadata.namespace
-            for budget in filter(budgets.needs_replicas, self._budgets.list(namespace)):
+            for budget in filter(budgets.depends_on_replicas, self._budgets.list(namespace)):
                 self.queue.add(key_of(budget))
 
     async def reconcile(self, key: Key) -> ReconcileResult:
@@ -92,7 +92,7 @@ class BudgetsReconciler:
         # The desired replicas of each custom object that owns a selected pod, by the object's uid.
         # `unless_gone` turns NotFound into None.
         custom_owner_replicas = await custom_replicas(
-            selected if budgets.needs_replicas(budget) else (),
+            selected if budgets.depends_on_replicas(budget) else (),
             self._objects.kinds,
             lambda kind, namespace, name: unless_gone(self._objects.get(kind, namespace, name)),
         )
@@ -110,10 +110,12 @@ class BudgetsReconciler:
             # The problem, if there is one, is why the expected number of pods could not be determined.
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
-        # A pod in status.disruptedPods counts as unhealthy for DISRUPTED_NS, so reconcile again when the
-        # first entry expires. `cooldown_ns` is the minimum delay before this budget's next reconcile. It is
+        # A pod in status.disruptedPods counts as unhealthy until its entry expires, so reconcile again at the
+        # first such expiry. `cooldown_ns` is the minimum delay before this budget's next reconcile. It is
         # longer for a budget with many pods, so that their changes are handled in batches.
-        expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
+        expiries = (
+            ns_of(since) + budgets.DISRUPTED_POD_TIMEOUT_NS for since in status.disruptedPods.values()
+        )
         return requeue_at(min(expiries, default=None), now_ns, cooldown_ns=cooldown_ns_for(len(selected)))
 
 

@@ -44,8 +44,8 @@ class Overload:
         The elements of lists and maps are not considered: the implementation must check those.
         """
         pairs = zip(self.params, type_names, strict=True)
-        # A type variable, such as A, has the `kind` "parameter". Like `dyn`, it accepts every value. For any
-        # other type, `value_kind` is the run-time type name of its values.
+        # `kind == "parameter"` identifies a type variable, such as A. Like `dyn`, it accepts every value.
+        # `value_kind` is a type's name at run time: "list" for `list(int)`, for example.
         return all(param.kind in ("parameter", "dyn") or param.value_kind == name for param, name in pairs)
 
     def with_cost(self) -> Function:

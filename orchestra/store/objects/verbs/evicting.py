@@ -138,7 +138,7 @@ class Evictor:
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
         # A percentage or `maxUnavailable` is relative to the replicas that the pods' controllers want. Only
         # for such a budget are the controllers read.
-        pods_to_resolve = pods if budgets.needs_replicas(budget) else ()
+        pods_to_resolve = pods if budgets.depends_on_replicas(budget) else ()
         lookup = await self._controllers(pods_to_resolve)
         custom = await custom_replicas(pods_to_resolve, self._kinds, self._read)
         now_ns = self._clock.wall_ns()
