@@ -25,7 +25,7 @@ LONG_PAUSE_SECONDS: Final = 0.05
 def call_in_batches(
     items: Iterable[T], action: Callable[[T], object], pause_seconds: float = _PAUSE_SECONDS
 ) -> None:
-    """Calls `action` for each item: for BATCH_SIZE items at once, and for BATCH_SIZE more after each pause.
+    """Calls `action` for each item: for BATCH_SIZE items now, and for BATCH_SIZE more after each pause.
 
     It works on a copy of `items`, and returns after the first batch. Timers run the other batches.
     """

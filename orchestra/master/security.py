@@ -6,8 +6,9 @@
 2. `assemble` in `run.py` calls `start_access` once the store is open. It connects the gate to the credentials
    and roles in the store, and creates the object store with admission and encryption at rest.
 
-The keyring holds the cluster's secret keys. Public data such as the CA certificates is in the Trust record, a
-protobuf message in the store. An open cluster is one without TLS and authentication (`--insecure`).
+The keyring holds the cluster's secret keys. Each master has its own copy, whose `version` is 0 until the
+master has the keys. Public data such as the CA certificates is in the Trust record, a protobuf message in the
+store. An open cluster is one without TLS and authentication (`--insecure`).
 """
 
 import asyncio
@@ -56,7 +57,6 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     """
     path = settings.key_file
     stored = await asyncio.to_thread(load_keys, path) if path else None
-    # `keyring.version` is 0 until this master has the cluster's keys.
     if is_new and (stored is None or not stored.keyring.version):
         stored = None if settings.insecure else _initial_keys(settings)
     elif is_new and stored is not None and not _belongs_to_cluster(stored, settings):
@@ -70,7 +70,7 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     # Pods connect to a master by IP address. If the settings have a host name or a wildcard such as 0.0.0.0
     # instead, the certificate gets all of the machine's IPs. `ip_problem` is truthy for a host name.
     has_unknown_ip = any(map(is_wildcard, addresses)) or any(ip_problem(host.strip("[]")) for host in hosts)
-    # LOCAL_API_HOST is a second loopback address, at which pods reach a master that listens on 127.0.0.1.
+    # A master that listens on 127.0.0.1 also listens on LOCAL_API_HOST, which pods route to their node.
     hosts += ("localhost", "127.0.0.1", "::1", LOCAL_API_HOST, os.uname().nodename, *settings.tls_names)
     if has_unknown_ip:
         hosts += machine_addresses()
@@ -81,8 +81,9 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
 def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
     """Returns whether a key file belongs to this cluster, although this master's store has no data.
 
-    It does in three cases: an interrupted attempt to join this cluster has left the file behind; the store is
-    an external etcd; or the data directory has a write-ahead log (WAL), so the store is damaged, not new.
+    It does if an interrupted attempt to join this cluster has left the file behind, or if the store is an
+    external etcd. It also does if the data directory has a write-ahead log (WAL): the store then has no data
+    because it is damaged, not because it is new.
     """
     if settings.join_string is not None:
         # The join string is the value of --join. Its `pin` is the public key of the cluster's CA.
@@ -97,8 +98,9 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     The cluster's certificate authority is created once the store works. Until then, masters that start a new
     cluster together trust a temporary authority, which each derives from the same --token (`founding_token`).
     """
-    # `initial_cluster` maps the names of the masters that start the cluster together to their addresses.
-    # `awaited` lists those that do not have the keyring yet, which at first is all of them.
+    # The stage SECURE means that every caller needs credentials. `initial_cluster` maps the names of the
+    # masters that start the cluster together to their addresses. `awaited` lists those that do not have the
+    # keyring yet, which at first is all of them.
     keys = pb.MasterKeys(trust=pb.Trust(stage=pb.SECURE, awaited=sorted(settings.initial_cluster)))
     peers = settings.initial_cluster.values()
     if len(peers) > 1 and settings.founding_token:
@@ -143,7 +145,7 @@ async def start_access(
         rng=random.Random(),
         plugins=plugins,
         encrypts=encrypted_store.encrypts,
-        # These two give webhooks and admission policies an authorizer, and the identity of the caller.
+        # Webhooks and admission policies check permissions with `authorize`. `author` gives them the caller.
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate, encrypted_store),
     )
@@ -151,8 +153,8 @@ async def start_access(
     credentials = CredentialCache(backend.store, keys, clock, backend.names)
     authorizer = CachingAuthorizer(objects)
     await credentials.load()
-    # `keyring_version` is the version of the cluster's newest keyring, or 0 if it has never had one.
-    # `has_keyring` says whether this master has that version.
+    # The Trust record's `keyring_version` is that of the newest keyring, or 0 if the cluster never had one.
+    # `has_keyring` says whether this master's copy is that new.
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(
             f"{keys.path}: the cluster's keys are not there, and no other master has them: "

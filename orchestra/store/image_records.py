@@ -26,8 +26,8 @@ PREFIX: Final = b"/registry/images.orchestra.dev/"
 TAGS = "tags"
 MANIFESTS = "manifests"
 BLOBS = "blobs"
-# This key is written whenever the record of a manifest or blob is removed. A transaction that adds a manifest
-# thus need not check that each of its blobs still exists: it checks that this key's revision is unchanged.
+# This key is written whenever the record of a manifest or blob is removed. A push checks that a manifest's
+# blobs exist, and then adds the manifest in a transaction that fails if this key was written in between.
 REMOVALS_KEY: Final = b"/registry/imageremovals.orchestra.dev"
 # In a backup's archive, the name of a blob or manifest is this prefix followed by its digest.
 BACKUP_ITEM_PREFIX: Final = "images/"
@@ -53,7 +53,8 @@ class ImageRecord(NamedTuple):
     subject: str = ""
     # The size in bytes of the manifest plus all blobs and manifests that it references, recursively.
     total: int = 0
-    # When garbage collection found that nothing refers to this manifest or blob, in Unix time, or 0.
+    # When garbage collection found that nothing refers to this manifest or blob, in Unix time, or 0. The
+    # record is removed if it is still unused a day later.
     unused_since: int = 0
 
     @property

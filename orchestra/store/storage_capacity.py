@@ -2,8 +2,8 @@
 
 A "claim" is a PersistentVolumeClaim, and the "agent" is a node's kubelet. Unlike Kubernetes, Orchestra has a
 built-in provisioner. It creates each volume as a subdirectory of a "folder" on the pod's node. The folder is
-VOLUMES_FOLDER inside the agent's data directory, or an absolute path that the StorageClass names. Each folder
-is treated as a disk of its own. A StorageClass of this provisioner has one of three space rules:
+VOLUMES_FOLDER inside the agent's data directory, or an absolute path that the StorageClass names. The tracker
+assumes that no two folders share a disk. A StorageClass of this provisioner has one of three space rules:
 
 - "measured": a new claim must fit into the disk's free space;
 - "reserved": in addition, the sum of the volumes' declared sizes (`spec.capacity`) must fit on the disk;
@@ -33,8 +33,8 @@ class DiskDemand(NamedTuple):
 
     node: str
     folder: str
-    # Whether one of the claims has a "reserved" class. If so, the declared sizes of all existing "reserved"
-    # and "measured" volumes are subtracted from the disk's size; otherwise only those of "reserved" volumes.
+    # Whether one of the claims has a "reserved" class. If so, the claims must fit beside the declared sizes
+    # of all existing "reserved" and "measured" volumes; otherwise only beside those of "reserved" volumes.
     reserves: bool
     # The node's allocatable ephemeral-storage in bytes. It is used as the disk's size for VOLUMES_FOLDER.
     allocatable: int
@@ -138,10 +138,11 @@ class CapacityTracker:
         for volume, sign in ((new, 1), (old, -1)):
             if volume is not None:
                 _add(self._claims_with_volumes, volume.spec.claimRef.uid, sign)
-                # This is `FOLDER/VOLUME_NAME`.
+                # For a volume of the built-in provisioner, this is `FOLDER/VOLUME_NAME`.
                 volume_directory = volumes.home_of(volume)
                 folder = volume_directory.rpartition("/")[0]
                 capacity = volume.spec.capacity
+                # This is empty for all other volumes, which are therefore not counted.
                 nodes_with_data = volumes.holders(volume)
                 for node in nodes_with_data:
                     by_class = self._volume_bytes.setdefault((node, folder), Counter())
@@ -158,6 +159,7 @@ class CapacityTracker:
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
+        # The scheduler sets this annotation to the node that it has chosen for the claim's first pod.
         node = None if new is None else new.metadata.annotations.get(volumes.SELECTED_NODE)
         if new is not None and node:
             # If the claim is bound already, change nothing: `_volume_changed` stops counting the claim when
@@ -194,7 +196,7 @@ class CapacityTracker:
             _add(self._assumed_bytes.setdefault(node, Counter()), class_name, assumed.requested_bytes)
 
     def forget_claim(self, uid: str) -> None:
-        """Undoes `assume_claim` for the claim with this uid, if it is assumed."""
+        """Undoes `assume_claim`, if the claim is assumed. `uid` is the claim's `_claim_id`."""
         if uid in self._assumed_claims:
             node, class_name, size = self._assumed_claims.pop(uid)
             _add(self._assumed_bytes[node], class_name, -size)
@@ -206,7 +208,7 @@ class CapacityTracker:
         return "" if assumed is None else assumed.node
 
     def record_free_bytes(self, node: str, free: int) -> None:
-        """Records the measured free space of the disk with a node's data directory."""
+        """Records the measured free space of the disk that holds the data directory of a node's agent."""
         self.free_bytes[node] = free
         self._notify_if_room(node)
 

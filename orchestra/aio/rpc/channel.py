@@ -7,7 +7,7 @@ from orchestra.aio.rpc.engine import new_channel
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX, SESSION_KEEPALIVE, Keepalive
 from orchestra.base.errors import UsageError
 
-# Returns the current TLS settings for calls to an address, or None for plain text.
+# Given a server's address, returns the `tls` argument for `open_channel`.
 TlsFor = Callable[[str], Tls | None]
 
 

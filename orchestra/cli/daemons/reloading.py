@@ -56,7 +56,7 @@ class DaemonConfiguration(Generic[T]):
             return self._settings_of(copy.copy(merged.options), set(merged.origins))
 
     async def reload(self) -> None:
-        """Reads the file again and applies its reloadable flags. If any flag is invalid, nothing changes."""
+        """Rereads the configuration file, and applies its reloadable flags unless any flag is invalid."""
         path = self._sources.path
         before = self._effective
         try:
@@ -83,7 +83,7 @@ class DaemonConfiguration(Generic[T]):
 
     @contextlib.asynccontextmanager
     async def reloading(self) -> AsyncIterator[None]:
-        """Reloads at each SIGHUP during the block. Without a file the signal keeps its usual meaning."""
+        """Reloads at each SIGHUP during the block. Without a configuration file, SIGHUP is not handled."""
         async with Supervisor("config") as supervisor:
             # The supervisor restarts its task after a crash, and cancels it at the end of the block.
             if self._sources.path:

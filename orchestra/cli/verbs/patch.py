@@ -91,7 +91,7 @@ async def _patch(session: Session) -> int:
         printer.report(result, action="patched (no change)" if is_unchanged else "patched")
     # Prints the patched objects if -o asks for them.
     printer.finish()
-    # The errors for objects that could not be fetched come last, after all others have been patched.
+    # If some objects could not be fetched, this raises their errors, now that the rest have been patched.
     found.raise_failures()
     return 0
 

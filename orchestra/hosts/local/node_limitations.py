@@ -4,8 +4,9 @@
 resource limits, which they report in their conditions and labels. This module turns those into warnings that
 explain the consequences for applications.
 
-"Ids" are the user's subordinate uids and gids (/etc/subuid), without which a rootless container can run as
-only one user. A "pushed folder" is an image that `orchestra push` has built from a source folder.
+An "agent" is a node's kubelet. "Ids" are the user's subordinate uids and gids (/etc/subuid), without which a
+rootless container can run as only one user. A "pushed folder" is an image that `orchestra push` has built
+from a source folder.
 """
 
 import contextlib
@@ -25,15 +26,15 @@ if TYPE_CHECKING:
 
 # How long to wait for the nodes to try to set up their pod network.
 _NETWORK_SETUP_SECONDS: Final = 10.0
-# The consequence of each node condition that is not True. It is "" if the condition's message says enough.
+# What it means for applications if one of these node conditions is not True. "" if its message says enough.
 _CONSEQUENCES: Final = {
     "PodsIsolated": (
         "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
-    # The condition POD_NETWORK is True if pods get addresses of their own. A node that cannot provide those
-    # runs all pods in its own network, even without `hostNetwork`. Orchestra then sets $PORT to the port that
-    # a container should use for its first containerPort.
+    # The condition POD_NETWORK is True if pods get addresses of their own. Where that is impossible, all pods
+    # run as if they had `hostNetwork: true`. Orchestra then sets $PORT to the port that a container should
+    # use for its first containerPort.
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }
@@ -91,7 +92,7 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
         # A message that ends with NOT_ROOT ("the agent does not run as root") was probably written in an
         # earlier run, by Orchestra 0.4.0: later releases usually give a more specific reason. Any other
-        # message is outdated if the problem that it names is now fixed.
+        # message is outdated if it names a problem of this machine, such as a missing tool, that is now gone.
         return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text
 

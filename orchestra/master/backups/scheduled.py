@@ -46,7 +46,7 @@ _ATTEMPT_HOURS = 1
 _LARGE_ATTEMPT_HOURS = 20
 # The first and the longest back-off after a failure.
 _RETRY_BACKOFF_MS = (2_000, 900_000)
-# The time is checked this often, because the wall clock may jump, as a Raspberry Pi's does after its boot.
+# The time is checked this often, because the wall clock may jump, for example when NTP sets it after a boot.
 _SLEEP_SECONDS_MAX = 60
 # The trial restore runs on the store's disk, and must leave at least this much of it free.
 _SPARE_BYTES = 128 << 20
@@ -55,8 +55,8 @@ _SPARE_BYTES = 128 << 20
 class ScheduledBackups:
     """Takes the scheduled backups of one master. One instance serves all its terms of leadership.
 
-    `member` is the master's member of the Raft group. `keys` has the "keyring": the cluster's private and
-    secret keys, which a restore needs besides the backup.
+    `member` is the master's member of the Raft group. `keys.keyring` holds the cluster's private and secret
+    keys, which a restore needs in addition to the backup.
     """
 
     def __init__(
@@ -161,8 +161,8 @@ class ScheduledBackups:
             # The trial restore reads the keyring from this master's key file, so bring that file up to date.
             await self._keys.save()
             backup = plan.Backup(taken, series, size)
-            # An interrupted attempt may already have stored a backup for the scheduled time `due`. The job
-            # then tests that backup, and does not store this file.
+            # An interrupted attempt may already have stored a backup for the scheduled time `due`. The child
+            # process then tests that backup, and does not store this file.
             # `location` is a local folder or an S3 bucket, and `keep` is the number of backups to keep there.
             return await run_in_child(
                 BackupJob(file, backup, due, settings.location, settings.keep, self._key_file)

@@ -101,7 +101,7 @@ def choices(message: str, field: str) -> tuple[str, ...]:
 def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str, str]]]:
     """Yields the tables of descriptions in the order in which they are searched."""
     if isinstance(kind, Resource):
-        # Only a version other than the stored one has a `view`, whose `docs` describe that version's fields.
+        # A `view` converts between the stored version and another one. Its `docs` describe the other version.
         if kind.view is not None:
             yield kind.view.docs
         kind = kind.stored

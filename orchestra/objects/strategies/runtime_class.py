@@ -4,7 +4,7 @@ A RuntimeClass is a container runtime configuration, which a pod selects in spec
 class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through Kubernetes' REST API. Writes through
-Orchestra's own gRPC API succeed with a warning, because the earlier release 0.4.0 accepted such objects.
+Orchestra's own gRPC API succeed with a warning, because Orchestra 0.4.0 accepted such objects.
 """
 
 from collections.abc import Iterator

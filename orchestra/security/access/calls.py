@@ -1,7 +1,7 @@
-"""The interface between access control and the servers and handlers of a master (a control plane server).
+"""The interface between access control and the APIs of a master (a control plane server).
 
-A server gives each of its methods an `AccessRule`, which returns the rights that a request needs. A right is
-a permission such as "get this pod", expressed as `Attributes`. The Gate (`filters/gate.py`), through which
+Each method of an API has an `AccessRule`, which returns the rights that a request needs. A right is a
+permission such as "get this pod", expressed as `Attributes`. The Gate (`filters/gate.py`), through which
 every call passes, checks those rights before the handler runs. The handler then finds its caller in the
 context variable `CALLER`.
 """
@@ -18,7 +18,7 @@ from orchestra.security.auth.model import API_SERVER, ORCHESTRA_API_GROUP, UNSEC
 # a message or as bytes, or a stream of requests, which the rule must not read. It raises an ApiError for an
 # invalid request.
 AccessRule = Callable[[Any], Sequence[Attributes]]
-# Ends a call with an ApiError, such as Unauthorized, in the error format of the server's protocol.
+# Ends a call with an ApiError, such as Unauthorized, in the error format of the call's protocol.
 AbortCall = Callable[[Context, ApiError], Awaitable[NoReturn]]
 
 
@@ -42,7 +42,10 @@ def any_user(request: object) -> Sequence[Attributes]:
 
 
 def no_credentials(request: object) -> Sequence[Attributes]:
-    """The rule for a method that needs no authentication, such as a health check or a login."""
+    """The rule for a method that needs no authentication, such as a health check or a login.
+
+    Access control tells it from `any_user` by the function's identity, not by its result.
+    """
     return ()
 
 
@@ -122,7 +125,7 @@ class Caller:
 class MasterCaller(Caller):
     """The caller of a master's own background work. Its user is the superuser `system:apiserver`.
 
-    Calls that this work forwards to the leader (the master that runs the controllers) use that user.
+    When that work calls the API of the leader (the master that runs the controllers), it acts as this user.
     """
 
     @property

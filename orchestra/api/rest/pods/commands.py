@@ -94,6 +94,7 @@ class CommandHandlers:
     async def _connect(self, call: RestCall, stream_request: streams.StreamRequest) -> None:
         request = call.request
         query = call.query
+        # `call.target` is the object that the request's URL names.
         stream_request.namespace = call.target.namespace
         stream_request.pod = call.target.name
         stream_request.container = query.text("container")
@@ -209,6 +210,7 @@ class _Relay:
                         command = (
                             stream_request.exec if stream_request.HasField("exec") else stream_request.attach
                         )
+                        # If input from stdin has arrived before any size, this copies an empty size.
                         command.size.CopyFrom(first_input.size)
             async with contextlib.aclosing(
                 self._pod_streams.open(stream_request, _serialized_inputs(first_input, inputs))
@@ -218,6 +220,7 @@ class _Relay:
                     for type_, data in ((_STDOUT, output.data), (_STDERR, output.stderr)):
                         if data and type_ in channels:
                             await channels[type_].write(data)
+                    # Only the last message has an exit code.
                     code = output.exit_code or code
         finally:
             for reader in readers:

@@ -1,4 +1,4 @@
-"""Sends each agent the ConfigMaps and Secrets that its pods refer to. No other node gets them.
+"""Sends each agent the ConfigMaps and Secrets that the pods on its node refer to, and no others.
 
 An agent is the node daemon, like the kubelet. Its *session* is its open stream to this process, and the
 session's *outbox* queues the updates for it. A *feed* watches objects and queues their changes there.
@@ -48,7 +48,7 @@ class ConfigFeed:
         self._sessions = sessions
         self._informer_by_kind = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
         self._bundles = TrustBundles(informers)
-        # The dispatcher reads this, to wait until these informers have caught up with the store.
+        # `ObjectFeed` reads this, to wait until these informers have caught up with the store.
         self.informers: tuple[Informer, ...] = (self._bundles.informer, *self._informer_by_kind.values())
         # For each config: how many pods of each node refer to it.
         self._reference_counts: dict[_ConfigKey, Counter[str]] = {}

@@ -108,6 +108,7 @@ class AutoscalersReconciler:
         # Queue an autoscaler when one of its pods is first measured, or when a pod's usage spikes.
         context.loads.subscribe(lambda key: self.queue.add(cast("Key", key)))
         api_services_informer = self._adapters.services
+        # The controller starts its workers once these informers have synced.
         self.informers = (self._autoscalers, pods, api_services_informer)
 
     async def run(self) -> None:
@@ -154,8 +155,8 @@ class AutoscalersReconciler:
             spec.scaleTargetRef,
         ):
             state = self._states[key] = _AutoscalerState(spec, autoscaler.metadata.uid)
-            # Discard the values fetched from adapters so far. Using one requires the number of pods that were
-            # ready when it was fetched. That number is kept in the history, which has just been reset.
+            # Stop polling, which discards the adapters' readings. Using a reading requires the number of pods
+            # that were ready when it was fetched. That number was in the history, which has just been reset.
             self._adapters.follow(key, queries={})
         try:
             scale = await self._targets.scale(autoscaler)
@@ -193,8 +194,8 @@ class AutoscalersReconciler:
         metric's index.
         """
         pod_selector = NOTHING
-        # An empty selector would match `everything`. Here it selects no pods, and neither does an invalid
-        # one. The plan reports both.
+        # An empty selector, which normally matches every pod, selects none here. So does an invalid one.
+        # The plan reports both.
         with suppress(BadRequest):
             parsed = parse_label_selector(selector)
             if not parsed.everything:

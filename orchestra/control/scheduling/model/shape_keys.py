@@ -25,8 +25,8 @@ _KEPT_FIELDS: Final = {
     "PodCondition": ("type", "reason"),
     "ContainerStatus": ("name", "allocatedResources", "resources"),
 }
-# For each of these message types, the fields that an excerpt drops. A message whose type is in neither table
-# is kept whole, with all messages in it. Pod, the root, is always reduced, so its entry has no effect.
+# For each of these message types, the fields that an excerpt drops. A field whose message type is in neither
+# table is kept whole, with all messages in it. The entry for Pod, which drops nothing, is only for clarity.
 _DROPPED_FIELDS: Final = {
     "Pod": (),
     "PodSpec": ("nodeName", "hostname"),

@@ -1,15 +1,15 @@
 """Proposals: the writes on their way into Raft's log, each applied exactly once across changes of leader.
 
 A command (an encoded write) is sent to the leader of one term, and resent only to that leader, under the same
-sequence number. Raft applies entries in the order of their terms. So a command that is still unapplied when
-an entry of a later term is applied will never be. Only then is it sent to the new leader. Callers notice only
-a delay, up to their timeout.
+sequence number. Raft applies entries in the order of their terms. So once an entry of a later term has been
+applied, a command that is still unapplied is certainly lost. Only then is it sent to the new leader. Callers
+notice only a delay, up to their timeout.
 
 `ReplicatedLog`, through which the key-value store writes, adds commands to the `ProposalQueue`. The Raft
-loop, or "driver", calls `ProposalForwarder` to move them into the leader's log. A "member" is a master in the
-Raft group. Its "incarnation" is a random number that is new each time its process starts. A message's `frm`
-("from") is the sender's member id. The error `NotProposed` tells a caller that the write will never take
-effect.
+loop, or "driver", calls `ProposalForwarder` to move them into the leader's log. A "member" is a master (a
+control plane server) in the Raft group. Its "incarnation" is a random number that is new each time its
+process starts. A message's `frm` ("from") is the sender's member id. The error `NotProposed` tells a caller
+that the write will never take effect.
 """
 
 import asyncio
@@ -64,9 +64,9 @@ class PendingProposal:
     decoded: Command | None
     # The event loop's time at which it fails unless it has been applied.
     deadline: float
-    # "Try with one leader only": this member must append it itself, in its current term as leader. After a
-    # change of leader it fails instead of being retried. This is for decisions that may be outdated by then,
-    # such as "this etcd lease has expired": the next leader may have renewed the lease.
+    # If true, it is accepted only while this member leads, and is never forwarded. After a change of leader
+    # it fails instead of being retried. This is for decisions that may be outdated by then, such as deleting
+    # keys whose time to live has run out: the next leader may have extended that time.
     once: bool
     # The term of the leader (perhaps this member) that it was sent to, or 0 while it is unsent.
     term: int = 0
@@ -168,7 +168,7 @@ class ProposalQueue:
 
     @property
     def unsent_count(self) -> int:
-        """How many proposals are waiting to be sent."""
+        """How many proposals are still to be sent."""
         return len(self._unsent)
 
     @property
@@ -262,7 +262,7 @@ class ProposalQueue:
         self.requeue(to_retry)
 
     def on_snapshot_installed(self) -> None:
-        """Fails all sent proposals, because the leader's snapshot does not show which were applied."""
+        """Fails all sent proposals, because it is unknown which of them the leader's snapshot includes."""
         for proposal in [each for each in self._waiting.values() if each.term]:
             self._forget(proposal)
             proposal.fail(
@@ -470,7 +470,8 @@ class ProposalForwarder:
         except NotLeader:
             return
         except TooManyPending:
-            # Too many entries are uncommitted, or leadership is being transferred. The sender will resend.
+            # The leader is `busy`: too many entries are uncommitted, or leadership is being transferred. The
+            # sender will resend.
             sequences = [propose.sequences[at] for at in new]
             self._send((ProposeRefused(core.node, propose.frm, core.term, sequences, busy=True),))
         else:

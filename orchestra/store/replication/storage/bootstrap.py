@@ -24,6 +24,7 @@ class Bootstrap:
 
     # The cluster's id, as 32 hexadecimal digits.
     cluster_id: str
+    # The id and the name of the member that owns the data directory.
     member_id: int
     name: str
     # Raft's set of members before the first log entry.
@@ -43,8 +44,9 @@ def single_member(
 def several_members(members: Mapping[str, Sequence[str]], name: str, token: str = "") -> Bootstrap:
     """Returns the Bootstrap for member `name` of a new cluster.
 
-    `members` maps each name to its peer addresses. Every member must pass the same `members` and `token`,
-    because the ids are hashes of them. A different `token` gives a cluster of the same members different ids.
+    `members` maps each name to its peer addresses. `token` is like etcd's `--initial-cluster-token`: it gives
+    different ids to clusters with the same members. Every member must pass the same `members` and `token`,
+    because the ids are hashes of them.
 
     Raises: OrchestraError if `name` is not in `members`, or two members share an address.
     """

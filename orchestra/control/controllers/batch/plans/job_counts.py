@@ -12,7 +12,7 @@ no uids, because adding an index to status.completedIndexes twice does no harm.
 
 A `PodEnding` is a pod that has ended. Its `verdict` is SUCCESS, STOPPED (the Job itself has deleted the pod,
 which is not counted), or for a failed pod an action of podFailurePolicy: COUNT, FAIL_INDEX, FAIL_JOB or
-IGNORE. `counts_as_failed` is true for the first three actions.
+IGNORE. `counts_as_failed` is true for COUNT, FAIL_INDEX and FAIL_JOB.
 
 With backoffLimitPerIndex, a pod's annotations say how often its completion index has failed before.
 `earlier_failures` reads them as a pair: the failures that used up a retry, and those with the verdict IGNORE.
@@ -116,8 +116,8 @@ def _failures_awaiting_retry(
 ) -> dict[int, PodEnding]:
     """Returns the last failed pod of each index that has no replacement pod yet.
 
-    A replacement is a pod of the same index whose `earlier_failures` have reached the failed pod's
-    `failures`.
+    A replacement is created with the failed pod's `failures` as its `earlier_failures`. So a pod of the same
+    index is a replacement if its `earlier_failures` are at least that high.
     """
     last = {
         index: ending

@@ -8,23 +8,23 @@ A node is *lost* as soon as the connection of its agent closes. Its Ready condit
 the `unreachable` taint, and its pods become unready. After a short grace period they are evicted, so that
 they are replaced elsewhere.
 
-When most nodes are lost at once, the master or the network is probably at fault. As for Kubernetes' zones,
-the loss of at least 55 % of all nodes is a partial *disruption*, and the loss of all nodes is a full one.
-Unlike in Kubernetes, this also holds in small clusters, as when two of three nodes are lost. During a
-disruption, the pods of only one node are evicted at a time. During a full disruption, pods also stay ready.
-When a disruption ends, evictions from the nodes that are still lost wait for a further grace period.
+When most nodes are lost at once, the master or the network is probably at fault. The loss of at least 55 % of
+all nodes is a partial *disruption*, and the loss of all nodes is a full one. (Kubernetes has these states for
+each zone.) Unlike in Kubernetes, this also holds in small clusters, as when two of three nodes are lost.
+During a disruption, the pods of only one node are evicted at a time. During a full disruption, pods also stay
+ready. When a disruption ends, evictions from the nodes that are still lost wait for a further grace period.
 
 While many nodes are lost (16 or more by default), but not all, the lost nodes are *cut off*. The
 EndpointSlice controller then treats their pods as not ready, without waiting for each pod's status to be
 written.
 
 A StatefulSet's pod must not be replaced while it may still run on a lost node. The pod's annotation
-`orchestra.dev/at-most-one` selects one of two protections, with the value "true" or "pinned":
+`orchestra.dev/at-most-one` selects one of two protections:
 
-- A pod that *needs a lease* runs only while the master keeps confirming its agent's heartbeats. (No Lease
-  object is involved.) The agent stops the pod when the last confirmation is `lease_ns` old, and the pod is
-  evicted only after that.
-- A *pinned* pod has its data on its node, and is never evicted from a lost node.
+- "true": the pod *needs a lease*. It runs only while the master keeps confirming its agent's heartbeats. (No
+  Lease object is involved.) The agent stops the pod when the last confirmation is `lease_ns` old, and the pod
+  is evicted only after that.
+- "pinned": the pod has its data on its node, and is never evicted from a lost node.
 
 All times are monotonic, except for `wall_ns`.
 Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
@@ -103,7 +103,7 @@ class NodeObserved:
     agent: AgentState
     # May be empty if `needs_pods` is False.
     pods: Sequence[core.Pod]
-    # How long a lost node keeps its pods at least.
+    # The minimum time from the loss of a node to the eviction of its pods.
     eviction_grace_ns: int
     disruption: Disruption = Disruption.NONE
     # When the node was lost. Meaningful only in the state LOST.
@@ -160,7 +160,7 @@ def disruption_of(total: int, lost: int) -> Disruption:
 
 
 def wave_ends_ns(total: int, lost: int, lost_at_ns: int, last_loss_ns: int) -> int:
-    """Returns the time until which a lost node keeps its pods during a wave, or 0 if there is no wave.
+    """Returns the time until which a cut-off node keeps its pods during a wave, or 0 if there is no wave.
 
     `lost_at_ns` is when this node was lost, and `last_loss_ns` is the latest loss of any node.
     """

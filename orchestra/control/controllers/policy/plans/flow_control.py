@@ -2,9 +2,9 @@
 
 The controller in `policy.flow_control` calls these pure functions. As in Kubernetes, a default FlowSchema or
 PriorityLevelConfiguration is either *mandatory* ("exempt" and "catch-all") or *suggested*. The control plane
-*owns* an object if it resets the object's spec to the default. It owns the mandatory objects, except that it
-never resets the exempt priority level. A user can take over a suggested object by setting its annotation
-AUTO_UPDATE (`apf.kubernetes.io/autoupdate-spec`) to "false".
+resets the spec of both sorts to the default, except that of the exempt priority level. A user can prevent
+this for a suggested object by setting its annotation AUTO_UPDATE (`apf.kubernetes.io/autoupdate-spec`) to
+"false".
 
 Source: k8s.io/kubernetes/pkg/registry/flowcontrol/ensurer.
 """
@@ -34,8 +34,8 @@ def _auto_update(obj: ApiObject) -> bool | None:
 def is_outdated_default(obj: ApiObject) -> bool:
     """Whether to delete an object that is not among the defaults of this Orchestra release.
 
-    If its annotation AUTO_UPDATE is true, no user has created it or taken it over. So it must be a default of
-    another release, and is deleted.
+    If its annotation AUTO_UPDATE is true, the control plane manages it, not a user. So it must be a default
+    of another release, and is deleted.
     """
     return bool(_auto_update(obj))
 
@@ -43,8 +43,8 @@ def is_outdated_default(obj: ApiObject) -> bool:
 def corrected_default(stored: ObjectWithSpec, default: ObjectWithSpec) -> ObjectWithSpec | None:
     """Returns a corrected copy of a stored default object, or None if it needs no correction.
 
-    If a suggested object has no valid AUTO_UPDATE annotation, the control plane owns it only if nobody has
-    changed its spec, so that its generation is still 1.
+    If a suggested object has no valid AUTO_UPDATE annotation, it is reset only if nobody has changed its
+    spec, so that its generation is still 1.
     """
     annotated = _auto_update(stored)
     if stored.metadata.name in MANDATORY:
