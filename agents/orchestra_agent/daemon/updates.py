@@ -6,17 +6,19 @@ snapshot of all objects that the node needs, which ends with the batch marked `s
 if it is in that snapshot. A pod is "unlisted" if it is on the node, but the master no longer has it.
 
 Each pod on the node has a worker, an actor in the `PodRegistry` that runs the pod's state machine. `tell`
-sends it a message. `worker.state` is that machine's state, whose `plan.grace_ns` is the pod's termination
-grace period. The `WorkerContext` has what all workers share, such as the node's volumes and its `configs`
-(ConfigMaps and Secrets). In the `NodeNetwork`, `catalog` has the Services and EndpointSlices, `topology` the
-address ranges of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
+sends it a message, and `worker.title` is the pod's namespace/name. `worker.state` is that machine's state:
+`deleted` is true once it has got a `PodDeleted`, and `plan.grace_ns` is the pod's termination grace period.
+
+The `WorkerContext` has what all workers share, such as the node's volumes and its `configs` (ConfigMaps and
+Secrets). In the `NodeNetwork`, `catalog` has the Services and EndpointSlices, `topology` the address ranges
+of the cluster and its nodes, `policies` the NetworkPolicies, and `pods.pool` the pod IPs.
 
 After the cluster's database was restored from a backup, the master's objects are outdated, and applying them
 at once would interrupt the Services. `RestoreGracePeriod` softens this for a short time after a restore:
 
 - It holds back the master's EndpointSlices, so that traffic still goes to the pods that got it before. At
   other times, its `set_slice` and `remove_slice` pass each change straight to the `catalog`.
-- It lets such pods keep running although they are unlisted.
+- It lets the pods that get this traffic keep running although they are unlisted (`keep_if_serving`).
 - It delays the start of pods with PersistentVolumeClaims. Its dictionary `deferred` has them by uid.
 """
 
@@ -46,7 +48,7 @@ _ORPHAN_GRACE_NS = 1 * NS_PER_SECOND
 
 
 class _InitialSnapshot:
-    """The objects of a session's initial snapshot so far. At its end, the node removes all other objects."""
+    """The objects received so far in a session's snapshot. When it ends, the node drops unlisted objects."""
 
     def __init__(self) -> None:
         # The uids of the listed pods.
@@ -112,7 +114,7 @@ class UpdateHandler:
             self._start(pod)
 
     def start_stored(self) -> None:
-        """Starts the pods that ran here before a reboot, without a master."""
+        """Starts the pods that ran here before a reboot. It is called if no master can be reached in time."""
         for uid, pod in tuple(self._stored.items()):
             if pod.metadata.HasField("deletionTimestamp") or is_static(pod):
                 continue
@@ -138,7 +140,7 @@ class UpdateHandler:
                 )
 
     def _start(self, pod: core.Pod) -> None:
-        """Starts a pod. A status from the node's disk is preferred, because it is newer than the master's."""
+        """Starts a pod. If its status was saved on disk, that is used, as it is newer than the master's."""
         # This imports the pods' state machine, which a node without pods does not need.
         from orchestra_agent.pod_model.lifecycle import checkpoint
 

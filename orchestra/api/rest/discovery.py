@@ -51,7 +51,7 @@ def group_routes(routes: Sequence[RestRoute]) -> Groups:
     for route in routes:
         group, _, version = route.api_version.rpartition("/")
         groups.setdefault(group, {}).setdefault(version, []).append(route)
-    # Groups that GROUP_ORDER does not list come last.
+    # GROUP_ORDER is Kubernetes' order of the built-in groups. Other groups come last.
     names = sorted(groups, key=lambda name: (*GROUP_ORDER, name).index(name))
     return {
         name: {
@@ -115,6 +115,7 @@ class _Discovery:
             for name, versions in merge_groups(local_groups, services).items()
             if (name == "") == is_core
         }
+        # `as_kind` is the parameter `as` of the Accept header, or "".
         wants_aggregated_discovery = bool(response_format.as_kind)
         if wants_aggregated_discovery:
             # The discovery documents downloaded from the extension API servers, by the APIService's name.
@@ -126,8 +127,8 @@ class _Discovery:
                 name: str, version: str, routes: Sequence[RestRoute] | None
             ) -> dict[str, Any]:
                 if routes is None:
-                    # An extension API server serves this version. `discovered` is the entry for it in the
-                    # response (an APIVersionDiscovery), if one has been downloaded.
+                    # An extension API server serves this version. `discovered` is the APIVersionDiscovery
+                    # that was downloaded from that server, if any.
                     documents = fetched.get(f"{version}.{name}")
                     if documents is not None and documents.discovered:
                         return documents.discovered

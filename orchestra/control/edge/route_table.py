@@ -1,8 +1,8 @@
 """The cluster's table of HTTP routing rules, merged from all Ingresses and Gateway API objects.
 
 It lives in the control plane process that runs the controllers. The Ingress and Gateway controllers in this
-package put their objects' rules ("routes") into the table. The class `Edge` in `context.py` takes the changes
-out and sends them to the nodes' proxies. The terms are those of `routes_v1.proto`:
+package put their objects' rules ("routes") into the table. `context.py` takes the changes out, and sends them
+to the reverse proxy on each node. The terms are those of `routes_v1.proto`:
 
 - A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
 - A front is a listening port of the proxies: either on every node's address, or on one Gateway's address.
@@ -27,7 +27,7 @@ from orchestra.base.varint import varint
 from orchestra.objects.network.path_patterns import RuleOutline, literal_start, serving_order
 from orchestra.pb import routes_v1_pb2 as routes
 
-# The limits of one host at one front. They keep a piece far below the size limit of a gRPC message.
+# The limits for one host name at one front. They keep a piece far below the size limit of a gRPC message.
 RULES_PER_HOSTNAME_MAX: Final = 10_000
 BYTES_PER_HOSTNAME_MAX: Final = 2 * 1024 * 1024
 
@@ -63,8 +63,8 @@ class Tier(IntEnum):
     ROUTE = 1
     # Fallbacks, such as an Ingress's default backend.
     DEFAULT = 2
-    # The default backend for all host names, from an Ingress that also has rules. An Ingress with only a
-    # default backend uses DEFAULT instead, and therefore wins.
+    # The default backend for all host names, from an Ingress that also has rules. It loses to an Ingress that
+    # has nothing but a default backend, whose tier is DEFAULT.
     LAST = 3
 
 
@@ -73,8 +73,7 @@ class RankedRule(NamedTuple):
 
     # The lower rank comes first. In a tie the older source does, and within a source the earlier rule.
     rank: tuple[int, ...]
-    # An encoded Rule with only the match conditions. Of several rules with the same ones, the first is
-    # served.
+    # An encoded Rule with only the match conditions. Of several rules with an equal `match`, the first wins.
     match: bytes
     # The whole rule, encoded as an element of the field Host.rules.
     encoded: bytes
@@ -323,7 +322,7 @@ class RouteTable:
         )
 
     def take_changes(self, work: int) -> list[PieceChange]:
-        """Returns the next batch of changes. `work` roughly limits its size: each piece and rule counts as 1.
+        """Returns the next batch of changes, with roughly at most `work` pieces and rules in total.
 
         A returned piece may be the same as before. A certificate is added before the pieces that refer to it,
         and removed after them.
@@ -422,12 +421,12 @@ def _merge_host_parts(
             winners[rule.match] = rank, source
             served.append((rule, source))
         elif winner[0] == rank and winner[1] != source:
-            # Only equal ranks conflict. A rule with a later rank, such as a default backend, is a fallback.
+            # Only equal ranks conflict. A rule of a later tier, such as a default backend, is meant to lose.
             conflicts.setdefault(source, []).append(RouteConflict(key, winner[1], rule.match))
     if any(rule.is_widened for rule, _ in served):
-        # The widened rule for an invalid expression such as `/(` matches every path. It would answer all
-        # requests for another namespace's valid rule `/` with an error. `serving_order` moves a widened rule
-        # behind each valid rule of another namespace that would otherwise get no requests at all.
+        # The widened rule for an invalid expression such as `/(` matches every path. It would hide another
+        # namespace's valid rule for `/`, whose requests would all get an error. So `serving_order` moves a
+        # widened rule behind the valid rules of other namespaces that it would hide entirely.
         outlines = [RuleOutline(source, rule.start, rule.is_widened) for rule, source in served]
         served = [served[index] for index in serving_order(outlines)]
     body = b"".join([host.SerializeToString(), *(rule.encoded for rule, _ in served)])

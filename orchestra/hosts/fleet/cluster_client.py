@@ -6,7 +6,7 @@ SSH: no cluster credentials, and no route to the API server, which may be behind
 A "master" runs the control plane, and is a member of the cluster's Raft group. The "leader" is the master
 that leads that group. An "agent" runs a node. A host's master and its node have the same name. The parameter
 `role` is MASTER or AGENT, whereas a ListedMaster's `role` is its role in Raft, such as "leader" or "learner".
-A ListedMaster is one row of `orchestra member list`.
+A ListedMaster is one row of `orchestra member list`. It is healthy if the master runs and is not a learner.
 
 Each wait passes a function `why_not` to `poll_until_ok`. It returns what is still wrong, or "" to end the
 wait. When the time is up, `poll_until_ok` raises OrchestraError with the last such text.
@@ -131,7 +131,7 @@ class SshClusterClient:
         }
 
     async def check_may_stop(self, name: str) -> None:
-        """Raises OrchestraError if this host runs a healthy master while another master is unhealthy."""
+        """Raises OrchestraError if the host `name` runs a healthy master while another one is unhealthy."""
 
         async def why_not() -> str:
             down = ", ".join(masters_blocking_stop(name, await self.get_members()))
@@ -140,7 +140,7 @@ class SshClusterClient:
         await poll_until_ok(why_not, min(self._timeout_seconds, _ELECTION_SECONDS))
 
     async def wait_until_in_cluster(self, name: str, role: str) -> None:
-        """Waits until a host's master is a running voter, or its node is Ready, depending on `role`."""
+        """Waits until a host's master is healthy, or its node is Ready, depending on `role`."""
 
         async def why_not() -> str:
             try:
@@ -192,7 +192,7 @@ class SshClusterClient:
         return await self._preferred.user_of_token(token)
 
     async def pod_readiness(self, node: str) -> dict[str, bool]:
-        """Returns, by namespace/name, whether each long-running pod on a node is ready."""
+        """Returns, by namespace/name, whether each pod with restartPolicy Always on a node is ready."""
         found = await self.get_objects(POD, "-A", f"--field-selector=spec.nodeName={node}")
         return {
             name_of(pod): is_ready(pod)

@@ -1,9 +1,10 @@
 """Pure functions that recognize a host by what is installed on it, for `orchestra fleet up`.
 
-A "fleet" is a set of hosts that Orchestra manages over SSH. The user's computer saves a list of these hosts,
-with their SSH targets. But a host may since have got another address, or may have been installed from another
-computer. Its configuration files still have its node name and its "settings", which are the flags of its two
-possible "roles": master (control plane server) and agent (node).
+A "fleet" is a set of hosts that Orchestra manages over SSH. The user's computer saves a list of these hosts
+(`InventoryHost`s), each with its "SSH target": the name or address that ssh connects to. But a host may since
+have got another address, or may have been installed from another computer. Its configuration files still have
+its node name and its "settings", which are the flags of its two possible "roles": master (control plane
+server) and agent (node).
 """
 
 from collections.abc import Sequence
@@ -43,8 +44,8 @@ def with_ssh_target(host: InventoryHost, reached_as: InventoryHost) -> Inventory
 def with_installed_settings(host: InventoryHost, installed: Installation) -> InventoryHost:
     """Returns `host` with the settings that were found in its configuration files (`installed`).
 
-    It is for a host of which the user gave only the SSH target. The fields `master` and `agent` hold the
-    settings of those roles, and `address` is the address at which other hosts reach this one.
+    It is for a host that the user named on the command line, and that the saved list lacks. The fields
+    `master` and `agent` hold those roles' settings, and `address` is where other hosts reach this one.
     """
     settings = installed.settings
     address = str(settings.get(AGENT, {}).get("address", ""))

@@ -53,7 +53,7 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
         if option in _INCLUDE_OPTIONS and os.path.isfile(path):
             yield from inputs_of(path, start, seen)
         elif option in _FIND_LINKS_OPTIONS and os.path.isdir(path):
-            # With these arguments, `entries_of` lists all files, even those that an ignore file excludes.
+            # This lists all files, even ignored ones. `target`, their folder in an image, is not needed here.
             found_there = entries_of(path, target="", ignores=False)
             yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
         elif os.path.isfile(path):
@@ -62,16 +62,16 @@ def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
 
 
 def for_pip(file: Path, workspace: BuildWorkspace, ancestors: frozenset[Path] = frozenset()) -> Path:
-    """Returns a requirements file, or a UTF-8 copy if it or a file that it includes has another encoding.
+    """Returns `file`, or a converted copy of it if it or a file that it includes is not plain.
 
-    `ancestors` are the files that include this file. A copy is written to a temporary path of `workspace`.
+    A plain file is in UTF-8, with LF line ends and no byte order mark. `ancestors` are the files that include
+    this file. A copy is written to a temporary path of `workspace`.
 
     Raises: BuildError, OSError.
     """
     if file.resolve() in ancestors:
         raise BuildError(f"{file} includes itself")
     lines = []
-    # A plain file is in UTF-8, with LF line ends and no byte order mark.
     needs_copy = not is_plain(file)
     for line in lines_of(file):
         found = _LINE.match(line)

@@ -20,7 +20,7 @@ from orchestra.store.kv.election import Leader
 # The names of the parent, and of the child for the control plane. Those for the API are api-1, api-2, ...
 STORE: Final = "store"
 CONTROLLERS: Final = "controllers"
-# The interval of the parent's heartbeat call to each child, which exchanges data such as the `MasterState`.
+# The interval of the parent's heartbeat to each child.
 EXCHANGE_SECONDS: Final = 0.1
 
 
@@ -43,7 +43,7 @@ class MasterState(NamedTuple):
     ranges: ClusterRanges
     # The status of the parent's background tasks.
     actors: tuple[ActorStatus, ...]
-    # Where the children that serve the API forward calls to the control plane, or "" while it is not ready.
+    # The address to which the API children forward calls for the control plane, or "" while it is not ready.
     control_address: str
     # The parent's level of the `logging` module, which the children adopt.
     log_level: int
@@ -55,7 +55,7 @@ class StartupInfo(NamedTuple):
     settings: MasterSettings
     # The master's private key, the cluster's CAs, and the keys that sign tokens and encrypt Secrets.
     keys: trust.MasterKeys
-    # The names and addresses in the master's certificate.
+    # The DNS names and IP addresses in the master's TLS certificate.
     hosts: tuple[str, ...]
     # The port of the master's API.
     port: int

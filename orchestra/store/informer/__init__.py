@@ -15,7 +15,7 @@ Among the exported names:
   of the one with `controller: true`, and by `spec.nodeName`. Their index functions are `owner_uids`,
   `controller_uids` and `node_name`.
 - RETRY_INITIAL_MS and RETRY_LIMIT_MS bound the back-off after a failed list or watch.
-- WAIT_REVISION_SECONDS is the default timeout for waiting until the cache has caught up with a given write.
+- WAIT_REVISION_SECONDS is the default timeout for waiting until the cache has reached a given revision.
 """
 
 from orchestra.store.cache import Key

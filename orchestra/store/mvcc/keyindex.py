@@ -120,7 +120,7 @@ class KeyIndex(Generic[V]):
         return copy
 
     def drain(self) -> Iterator[list[V]]:
-        """Yields the values leaf by leaf, in key order, and frees each leaf. The map is unusable after it."""
+        """Yields the values leaf by leaf, in key order, and frees each leaf. The map is then unusable."""
         self._keys.reverse()
         self._values.reverse()
         while self._values:

@@ -1,8 +1,8 @@
 """Turns changes of Services and hostPorts into nftables commands that touch only what has changed.
 
-A frontend is an address, protocol and port that clients connect to, and its target lists its endpoints.
-`kernel_services.py` passes frontends to a `Ruleset`, and runs the resulting commands. This module does no
-I/O.
+A frontend is an address, protocol and port that clients connect to. Its "target" holds its endpoints and
+options. `kernel_services.py` passes frontends to a `Ruleset`, and runs the resulting commands. This module
+does no I/O.
 
 A node has one nftables table for each IP version. `base_rules.py` declares the chains, sets and maps that
 always exist, and explains them. For each frontend, this module adds:
@@ -20,11 +20,12 @@ With externalTrafficPolicy Local, a frontend has a twin with `from_outside` set,
 cluster. The twin uses separate maps and chains, whose names begin with `outside_`.
 
 Orchestra can scale a Service's idle workload to zero. A target has `scales_to_zero` if its Service is set up
-for that, and `holds_connections` while it is at zero: new connections then wait until a pod has started.
+for that, and `holds_connections` while it is at zero: new connections then wait in HOLDING_CHAIN until a pod
+has started. The set USED_SET measures how long each frontend with `scales_to_zero` has been idle.
 
 A `NetworkLayout` has the node's network settings: its own `address`, the pod and Service CIDRs of each IP
 family (`families`), and `names`. The latter, a `KernelNames`, has the names of the node's network devices and
-of its nftables table, which differ between nodes that share a kernel.
+of its nftables table. They differ from node to node, so that one machine can run several nodes.
 """
 
 import hashlib
@@ -94,7 +95,7 @@ class Ruleset:
     epoch: a unique name for the *marker chain*, which filters nothing and shows that the tables are still the
         ones that this Ruleset has written. Every later transaction begins by flushing that chain, and so
         fails if another program has deleted or replaced the tables.
-    with_timeouts: whether the kernel supports connection tracking timeout policies.
+    with_timeouts: whether the kernel supports nftables' `ct timeout` objects.
     """
 
     def __init__(self, layout: NetworkLayout, epoch: str, *, with_timeouts: bool = True) -> None:
@@ -164,9 +165,9 @@ class Ruleset:
     def owner(self, frontend: NatFrontend) -> FrontendOwner | None:
         """Returns the owner that gets a frontend: the one whose target has the lowest `rank`.
 
-        `Rank` is an IntEnum for the kind of address. If one Service claims an address and port as its
-        external IP, for example, it loses to the Service whose cluster IP that is. Ties are broken by the
-        owners' namespaces and names.
+        The rank depends on the kind of address. For example, a Service that has an address and port as its
+        external IP loses to the Service that has them as its cluster IP. Ties are broken by the owners'
+        namespaces and names.
         """
         candidates = self._candidates.get(frontend, {})
         return min(candidates, key=lambda owner: (candidates[owner].rank, owner), default=None)
@@ -400,5 +401,5 @@ def _dedicated_rules(
     # A new client goes to a random endpoint: the rules match with the chances 1/n, 1/(n-1), ... and 1.
     for index, action in enumerate(actions.values()):
         yield f"numgen random mod {len(actions) - index} == 0 {action}"
-    # This rule is reached if the Service has no session affinity, or if a new client finds the sets full.
+    # This rule is reached without session affinity, or if a new client cannot be added because a set is full.
     yield f"goto {_balancing_chain(frontend, target)}"

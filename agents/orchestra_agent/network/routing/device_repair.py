@@ -3,8 +3,8 @@
 `node_routes.py` calls `repair` after each change of the machine's network. Only what is wrong is written,
 because each write causes a netlink notification, and so another call. All functions block, and raise OSError.
 
-The `NetworkLayout` has the node's own IP `address`, the `names` of its network devices, and in `families` its
-pod CIDR (`node_cidr`) for each IP family. There are three kinds of device:
+The `NetworkLayout` has the node's own IP `address`, the `names` of its network devices, and one entry in
+`families` for each IP family, whose `node_cidr` is the node's pod CIDR. There are three kinds of device:
 
 - The gateway device is a bridge without ports. It exists to hold two addresses of each pod CIDR: the pods'
   default `gateway`, and the `proxy_address`, which is the source IP of the node's Ingress proxy.
@@ -99,7 +99,7 @@ def _damaged_pod_links(
 
 
 def _repair_forwarding(kernel: Rtnetlink, layout: NetworkLayout, snapshot: KernelSnapshot) -> list[str]:
-    """Turns forwarding on wherever pods' packets need it. Returns what was changed, for the log."""
+    """Turns forwarding on wherever pods' packets need it. Returns a log text for each changed sysctl."""
     # This sets the machine-wide sysctls, and returns the names of those that it has changed.
     repaired = devices.start_forwarding(layout)
     # `family(4)` is None if the pods have no IPv4 addresses.

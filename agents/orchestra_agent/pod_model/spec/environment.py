@@ -3,9 +3,10 @@
 `pods/containers/container_spec.py` calls this for each start of a container. Downward API volumes use
 `field_value` and `resource_value`.
 
-Some nodes cannot isolate their pods. Without a pod network, all pods use the node's IP address, even without
-`hostNetwork`, so the node chooses free ports for them. Without mount namespaces, a volume cannot appear at
-its mountPath, and stays at its path on the node. So containers get variables that Kubernetes lacks:
+Some nodes cannot isolate their pods. If a node cannot give pods their own network namespaces, they all use
+its IP address, even without `hostNetwork`, and it chooses free ports for them. Without mount namespaces, a
+volume cannot appear at its mountPath, and stays at its path on the node. So containers get variables that
+Kubernetes lacks:
 
 - HOST and PORT: the IP address and port on which the program should listen for its first containerPort;
 - HOST_<NAME> and PORT_<NAME>: the same for named ports;
@@ -59,7 +60,7 @@ class NodeFacts:
     kept_image_variables: Mapping[str, str] = field(default_factory=dict)
     # The node's allocatable ephemeral storage.
     storage_bytes: int = 0
-    # The node's total memory, including the part that is reserved for the system.
+    # The node's total memory, including the system's share. Only a container's oom_score_adj depends on it.
     memory_capacity_bytes: int = 0
 
     @property
@@ -129,7 +130,7 @@ def hardcoded_port(container: core.Container, port: core.ContainerPort) -> int:
     """Returns the containerPort if the program listens on exactly that port, or 0 if the node may choose.
 
     A container with an image and no `command` runs the image's entrypoint, which is assumed to ignore PORT
-    and to listen on the containerPort. The node cannot choose either if the container's `env` sets PORT or
+    and to listen on the containerPort. The program also listens there if the container's `env` sets PORT or
     PORT_<NAME> to the containerPort.
     """
     if container.image and not container.command:
@@ -146,7 +147,7 @@ def port_if_set_in_env(container: core.Container, port: core.ContainerPort, numb
 def port_mismatch(
     ports: Sequence[HostPort], variables: Mapping[str, str], image_env: Sequence[str] = ()
 ) -> str:
-    """Returns a warning if the manifest sets a PORT variable to another port than the node has chosen, or "".
+    """Returns a warning if the manifest's PORT or PORT_<NAME> differs from the port's `host_port`, or "".
 
     `image_env` has the image's variables as NAME=value. A value that comes from there causes no warning.
     """

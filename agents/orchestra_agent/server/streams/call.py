@@ -1,4 +1,4 @@
-"""Wraps the bidirectional gRPC call that carries the data of one exec, attach or port-forward session.
+"""Wraps the bidirectional gRPC call that carries the data of one session, such as an exec or a port-forward.
 
 The node agent, which is like the kubelet, makes this call to a master (an API server) in `dispatcher.py`. The
 master relays the messages to and from the client that has requested the session.
@@ -30,7 +30,7 @@ class StreamCall:
             await self._call.write(streams.StreamOutput(**fields))
 
     async def copy(self, source: AsyncFile, field: str) -> None:
-        """Reads a non-blocking file descriptor to its end, and sends the bytes in a StreamOutput `field`."""
+        """Reads `source` to its end, and sends the bytes in the StreamOutput field named `field`."""
         while data := await source.read():
             await self.send(**{field: data})
 

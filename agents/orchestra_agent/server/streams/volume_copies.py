@@ -50,7 +50,7 @@ _PIECE_BYTES: Final = 256 << 10
 def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
     """Returns why the command is not safe on this node at present, or "" if it is safe."""
     volume = catalog.volumes.get(command.volume)
-    # The catalog is current once a master has sent its complete list. Until then it may come from the disk.
+    # The catalog is current once a master has sent its complete list, and not just loaded from a saved copy.
     # `command.revision` is the volume's resourceVersion that the node must have seen before it acts.
     if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
         return "the node has not heard of the volume's last change"
@@ -92,8 +92,8 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
 async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
     """Waits until the volume's deleted pods, such as force-deleted ones, have stopped on this node.
 
-    These are the `unlisted_users`. The master does not know that they still write, and would assume that this
-    copy has all of their writes.
+    These are the `unlisted_users`: pods that are gone from the API. The master does not know that they still
+    write, and would assume that this copy has all of their writes.
     """
     try:
         async with asyncio.timeout(_WAIT_S):
@@ -150,8 +150,8 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     command = CopyCommand.FromString(encoded)
     catalog = context.volumes
     settings = context.settings
-    # These two values mark a SEND or EXPORT of the live data, for a replica, a move or a backup. The copy
-    # must not miss the last writes of a deleted pod.
+    # This is a copy of the live data for a replica, a move or a backup, which must not miss the last writes
+    # of a deleted pod. A SEND's `target` is the receiver's folder. An EXPORT sets it too, but writes nothing.
     if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
         await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, node=settings.name)

@@ -8,8 +8,10 @@ keep-alive, and its `end(why)` closes the connection gracefully. It provides the
   and settings.
 - `sender` builds the outgoing frames. Its `going_away` is true if no new stream may be opened, because the
   server has sent GOAWAY or the stream IDs are used up.
+- `_last_received_at` is the event loop's time at which data last arrived.
 
-The module `causes` has the texts that tell users why a connection has failed.
+The module `causes` has the texts that tell users why a connection has failed. An `ExplainedConnectionError`
+is an error whose message is meant for users.
 """
 
 import asyncio
@@ -40,8 +42,7 @@ class ClientConnection(BaseConnection):
 
     def __init__(self, keepalive: Keepalive, *, with_tls: bool = False) -> None:
         super().__init__(client=True, limits=_LIMITS, keepalive=keepalive)
-        # Resolves when the server's SETTINGS frame has arrived, or fails if the connection is lost before
-        # that.
+        # Resolves when the server's SETTINGS frame has arrived, or fails if the connection is lost first.
         self.ready: asyncio.Future[None] = self.loop.create_future()
         self._with_tls = with_tls
         # Whether `close_when_idle` has been called.
@@ -151,6 +152,7 @@ class ClientConnection(BaseConnection):
         The server may have closed the connection while this process was busy or suspended. The delay lets the
         event loop notice that before anything is written, so the call counts as not sent, and can be retried.
         """
+        # `flush_soon` itself defers the flush by one more iteration.
         self.loop.call_soon(self.flush_soon)
 
     def flush(self) -> None:

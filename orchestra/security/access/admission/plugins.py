@@ -71,9 +71,9 @@ if TYPE_CHECKING:
 
 # How many single rights `NoEscalation` checks in one role. The role `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
-# How many missing rights its error lists.
+# How many missing rights an error of `NoEscalation` lists.
 _SHOWN_MAX: Final = 10
-# How long it computes before it yields to the event loop.
+# How long `NoEscalation` computes before it yields to the event loop.
 _TIME_SLICE_SECONDS: Final = 0.002
 
 
@@ -193,7 +193,7 @@ class RightToCreate(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
-        # `view` is the resource in the API group and version of the request, or None for the stored version.
+        # `view` is the kind in the API group and version of the request, or None for the stored version.
         requested = request.write_options.view or request.kind
         if not caller.user.is_superuser:
             await caller.require(
@@ -221,6 +221,7 @@ class CallerObjectLimit(_CallerPlugin):
         if kind.scalable and new.spec.replicas > max(limit, 0 if old is None else old.spec.replicas):
             problem = f"it asks for more than {limit} replicas"
         elif old is None:
+            # The common prefix of the store keys, such as /registry/pods/default/.
             prefix = kind.key(new.metadata.namespace, name="").encode()
             found = await self._store.range(
                 Range(prefix, prefix_end(prefix), count_only=True, serializable=True)
@@ -236,7 +237,10 @@ class CallerObjectLimit(_CallerPlugin):
 
 
 class NoEscalation(_CallerPlugin):
-    """Lets a role or a binding grant only rights that its writer has, unless it may escalate or bind."""
+    """Lets a role or a binding grant only rights that its writer has.
+
+    As in Kubernetes, a writer who is allowed the verb `escalate` (for roles) or `bind` is exempt.
+    """
 
     kinds = (ROLE, CLUSTER_ROLE, ROLE_BINDING, CLUSTER_ROLE_BINDING)
 
@@ -367,7 +371,7 @@ class PodSecurityWarnings(_CallerPlugin):
         if pod is None or (kind is POD and old is not None and old.spec == new.spec):
             return
         namespaces = self._gate.authorizer.cache(NAMESPACE)
-        # Any filled cache has reached revision 1, so this waits only for the initial list.
+        # The store's revisions begin at 1, so this waits only until the cache has its initial list.
         await namespaces.wait_revision(1)
         if (namespace := namespaces.get("", new.metadata.namespace)) is None:
             return
@@ -386,7 +390,10 @@ class PodSecurityWarnings(_CallerPlugin):
 
 
 class OutOfRangeAddressWarning(_CallerPlugin):
-    """Warns of a cluster IP outside of the service range, which only Orchestra's own gRPC API accepts."""
+    """Warns of a cluster IP outside of the service range.
+
+    The REST API rejects such a Service, as Kubernetes does, but Orchestra's own gRPC API accepts it.
+    """
 
     kinds = (SERVICE,)
 

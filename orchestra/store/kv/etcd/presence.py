@@ -34,7 +34,7 @@ class MasterPresence:
     async def keep(self, address: str) -> None:
         """Publishes this master's API address, and renews its lease until `leave` is called.
 
-        The lease has the same TTL as that of the leader election.
+        The lease lasts TTL_SECONDS, like the one with which the masters elect a leader.
         """
         while not self._has_left:
             try:
@@ -87,7 +87,7 @@ class MasterPresence:
         self.masters[_address(kv)] = name
 
     async def leave(self) -> None:
-        """Removes this master's key by revoking its lease. It gives up after RESIGN_SECONDS."""
+        """Removes this master's key by revoking its lease. It waits at most RESIGN_SECONDS for etcd."""
         self._has_left = True
         try:
             async with asyncio.timeout(RESIGN_SECONDS):

@@ -23,6 +23,7 @@ _PACKETS_MIN: Final = 3
 # Packet loss is computed over at least this many, and at most this many, of the latest samples.
 _LOSS_SAMPLES_MIN = 3
 _LOSS_SAMPLES_MAX = 5
+# Loss below this percentage is no fault.
 _LOSS_PERCENT_MIN: Final = 10
 # Loss counts only if it has this many separate runs of lost probes. A short outage causes just one run.
 _LOSS_RUNS_MIN: Final = 5
@@ -87,7 +88,7 @@ class PathHealth:
     def add(self, sample: PathSample, *, can_route_directly: bool, has_no_usable_mtu: bool = False) -> None:
         """Adds the next sample, and updates `fault`.
 
-        `can_route_directly` means that pods' packets can be routed to the other node without the tunnel.
+        `can_route_directly` means that a direct route to the other node's pod CIDR is possible and allowed.
         `has_no_usable_mtu` means that small probes pass, but not even packets of the least MTU that IP allows
         (576 bytes in IPv4, 1280 in IPv6).
         """
@@ -112,7 +113,7 @@ class PathHealth:
             return
         if sample.node_address_replies >= _PACKETS_MIN:
             # The other node is up, but its pod CIDR is unreachable. If the tunnel is the only way there, the
-            # tunnel is blocked. If there is a direct route, the network drops packets with pod IP addresses.
+            # tunnel is blocked. Otherwise, the network is assumed to drop packets with pod IP addresses.
             kind = PathFaultType.PodAddressesDropped if can_route_directly else PathFaultType.TunnelBlocked
             self.fault = PathFault(kind, self._peer)
         elif not sample.node_address_replies:
