@@ -3,9 +3,9 @@
 Defaults are stored in the object, so that every reader sees the same values. Each kind sets its defaults in
 its module in `orchestra.objects.strategies`, which calls these functions. They modify their argument.
 
-As a rule, a default does not replace a given value, but it does replace "". It also replaces 0 in fields
-where Kubernetes cannot tell 0 from unset (an `int32` in Go, not an `*int32`), such as a probe's
-`periodSeconds`.
+In most string fields, "" counts as unset and gets the default. So does 0 in fields where Kubernetes cannot
+tell 0 from unset (an `int32` in Go, not an `*int32`), such as a probe's `periodSeconds`.
+
 Source: Kubernetes' pkg/apis/*/v1/defaults.go.
 """
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _FILE_MODE_DEFAULT = 0o644
 # One component of an image's repository path.
 _PATH_COMPONENT = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
-# A longer name cannot be valid, and is not matched against `_REPOSITORY`, which could block the event loop.
+# A name above this length is invalid. Matching it against `_REPOSITORY` could block the event loop.
 _IMAGE_NAME_CHARS_MAX = 1024
 # An image name without tag or digest: an optional registry and a path. It must not be a bare image ID.
 # `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
@@ -83,8 +83,8 @@ def _set_pod_resource_defaults(spec: core.PodSpec) -> None:
     from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
 
     try:
-        # By resource, what the containers need together at the peak of the pod's life, which may be while an
-        # init container runs. CPU is in millicores.
+        # By resource, the largest total of the containers that run at the same time, including init
+        # containers. CPU is in millicores.
         request_sums = containers_amounts(spec, "requests")
         limit_sums = containers_amounts(spec, "limits")
     except ValueError:

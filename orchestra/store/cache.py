@@ -45,7 +45,7 @@ class _Entry(Generic[ObjectT]):
         # The serialized object. Empty if `put` got no bytes, or the cache has no `decode` function. The
         # object must then stay decoded.
         self.stored = b""
-        # The store's revision at the object's last change.
+        # The store's revision (as in etcd, a counter of all changes) at the object's last change.
         self.revision = 0
         # The union of `_Index.bit` of all indexes that list this entry.
         self.index_bits = 0
@@ -125,8 +125,8 @@ class ObjectCache(Generic[ObjectT_co]):
 
     All methods return the cached objects themselves, so copy an object before changing it.
 
-    has_spec: the kind's protobuf message has the spec as field number 2 and the status as number 3, as a Pod
-        does. `put` then compares the serialized bytes to find whether metadata, spec or status has changed.
+    has_spec: lets `put` find whether metadata, spec or status has changed, by comparing serialized bytes. Set
+        it only if the spec is the protobuf field number 2 and the status is number 3, as in a Pod.
     decode: without it, all objects stay decoded.
     decoded_max: how many objects stay decoded, not counting those that were put without their stored bytes.
     """
@@ -194,7 +194,7 @@ class ObjectCache(Generic[ObjectT_co]):
             yield self._decode_entry(entry) if entry.obj is None else entry.obj
 
     def iterate_sync(self) -> Iterator[ObjectT_co]:
-        """Like `iterate`, but not time-sliced. The caller may yield to the event loop between objects."""
+        """Like `iterate`, but not time-sliced. The cache may safely change during the iteration."""
         for namespace in tuple(self._entries):
             for name in self.names(namespace):
                 if (entry := self._entries.get(namespace, {}).get(name)) is not None:

@@ -43,8 +43,8 @@ class NodeReporter:
 
     def __init__(self, parts: ReporterDependencies) -> None:
         self._parts = parts
-        # Whether the agent is shutting down. `report` and `record` then send nothing, since pods may be
-        # stopping only for that reason.
+        # Whether the agent is shutting down. The methods `report` and `record` then send nothing, since pods
+        # may be stopping only because of the shutdown.
         self.is_stopping = False
 
     @property
@@ -57,7 +57,7 @@ class NodeReporter:
         return self._parts.session.connected and not self.is_stopping
 
     def report(self, report: wire.PodReport) -> None:
-        """Sends and stores a pod's new status."""
+        """Sends a pod's new status. Also stores the pod, to start it after a reboot without a master."""
         parts = self._parts
         # When the node's IP address changes, `address_change` restarts the containers that used the old one,
         # and waits for those restarts. This call makes it check again whether they are done.

@@ -70,7 +70,7 @@ class ListedMaster(NamedTuple):
 
     # "started" if the master runs and the masters' Raft leader reaches it.
     status: str
-    # Its role in Raft, such as "leader", "follower" or "learner".
+    # Its Raft state, such as "leader", "follower" or "learner". This is unrelated to a host's roles.
     role: str
     # The HOST:PORT of its API.
     address: str = ""
@@ -82,7 +82,7 @@ class ListedMaster(NamedTuple):
 
 
 def target_and_port(host: InventoryHost) -> tuple[str, int]:
-    """Returns the host name and port for SSH.
+    """Returns the host name and port that SSH connects to.
 
     The pair is not always unique: two machines behind different SSH jump hosts may both be 10.0.0.5:22.
     """
@@ -126,7 +126,7 @@ def merge_hosts(
 
 
 def _shared_settings(settings: Sequence[Settings]) -> Settings:
-    """Returns the flags that have the same value in all the settings. Node labels are never inherited."""
+    """Returns the flags that have the same value in all the settings, except `labels` (node labels)."""
     return {
         flag: value
         for flag, value in settings[0].items()

@@ -27,10 +27,10 @@ _DELETE_CONTENT: Final = '[ ! -d "$1" ] || find "$1/" -xdev -mindepth 1 -delete'
 
 
 async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, force: bool) -> None:
-    """Raises OrchestraError if removing a host would cost the masters their Raft quorum, or a pod its data.
+    """Raises OrchestraError if removing a host would break the masters' Raft quorum or lose a pod's data.
 
-    That is the case for the only master, for a master while another one is down, and, without `force`, for a
-    node that stores a bound PersistentVolume.
+    It raises for the only master, for a master while another one is down, and, without `force`, for a node
+    that stores a bound PersistentVolume.
     """
     masters = await cluster.get_members()
     if set(masters) == {remote.name}:

@@ -1,8 +1,8 @@
 """The API strategy for Deployment: its rules for writes, and how it is printed.
 
 A Deployment keeps a number of pods running, and replaces them gradually when their template changes. The base
-class in `strategy.py` documents each attribute and hook of an API strategy. The term comes from Kubernetes'
-API server, and is unrelated to a Deployment's `spec.strategy`.
+class in `strategy.py` documents each attribute and hook of an API strategy. "Strategy" is the term of
+Kubernetes' API server, and is unrelated to a Deployment's `spec.strategy`.
 """
 
 from collections.abc import Sequence
@@ -73,7 +73,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
     """
 
-    # Where a name that is not a DNS label causes trouble. The warning about such a name quotes this text.
+    # Creating a Deployment whose name is not a DNS label causes a warning. This text is part of the warning.
     name_is_used_in = "Pod names and hostnames"
     # A write to the `status` subresource may also change these fields of `metadata`.
     metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")
@@ -183,8 +183,8 @@ def _validate_rollout(errors: FieldErrors, strategy: apps.DeploymentStrategy) ->
     from orchestra.objects.validation.workload.replicated import validate_int_or_percent
 
     path = "spec.strategy"
-    # Kubernetes reports an invalid type at spec.strategy, so REST clients get that path. The command line
-    # gets the exact path, spec.strategy.type, so that it can show the manifest's line.
+    # For an invalid type, REST clients get the path spec.strategy, as in Kubernetes. The `orchestra`
+    # command gets spec.strategy.type, with which it finds the line in the user's manifest.
     type_errors = errors.with_kubernetes_path(f"{path}.type", kubernetes_path=path)
     if not type_errors.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
         return

@@ -35,7 +35,7 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
 
     def set_defaults(self, obj: _ConfigurationT) -> None:
         for hook in obj.webhooks:
-            # Both calls set a field only if it is absent. One is for strings, and the other for integers.
+            # `default_if_unset` is like `set_if_absent`, but for a string field.
             webhooks.default_if_unset(hook, "failurePolicy", "Fail")
             set_if_absent(hook, "timeoutSeconds", 10)
             # This defaults matchPolicy, namespaceSelector, objectSelector and the scope of each rule.
@@ -50,6 +50,7 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
         for path, hook in with_paths("webhooks", hooks):
             webhooks.validate_webhook(errors, hook, path)
             if hook.name:
+                # Reports a name that is in `seen` already, and adds the name to it.
                 errors.unique(f"{path}.name", hook.name, seen)
         # Compiles the CEL expressions of the matchConditions.
         webhooks.validate_expressions(errors, obj)

@@ -48,8 +48,8 @@ _CONNECT_SINGLE_MASTER_S: Final = 10.0
 _HANDSHAKE_QUEUE_FACTOR: Final = 6
 # The largest number of master addresses to remember.
 _KNOWN_MAX: Final = 32
-# In a large cluster: how many streams in a row may fail on one open connection before the agent tries another
-# master. With the back-off, these failures take a few seconds.
+# In a large cluster: how many sessions in a row may fail on one open connection before the agent tries
+# another master. With the back-off, these failures take a few seconds.
 _STREAM_FAILURES_MAX: Final = 7
 # The upper limit of `_startup_extra_seconds`.
 _STARTUP_EXTRA_SECONDS_MAX: Final = 3
@@ -65,18 +65,20 @@ class MasterChooser:
     """
 
     def __init__(self, configured: Sequence[str], rng: random.Random) -> None:
-        # The master that the agent lost last, or "" once a master has accepted the agent. In a small cluster
-        # it is sent in the session's gRPC metadata, so that other masters do not redirect the agent to it.
+        # The master whose session has ended, or that the agent has tried in vain. It is "" once a master has
+        # accepted the agent. In a small cluster it is sent in the session's gRPC metadata, so that other
+        # masters do not redirect the agent to it.
         self.lost_master = ""
         self._rng = rng
-        # Both come from the last `Pace` that a leader sent.
+        # Whether the last `Pace` from a leader has announced a large cluster.
         self.is_large_cluster = False
+        # The interval and timeout of the keep-alive pings. In a large cluster they come from that `Pace`.
         self.keepalive = AGENT_KEEPALIVE
         # True until the agent has had a session or has chosen a master at random. It is sent in the Register
         # message. If it is True, the leader of a large cluster rejects the registration and returns all
         # masters' addresses. The agent then calls `choose_at_random`, so that agents spread over the masters.
         self.may_choose_master = True
-        # Streams in a row that have ended on the same connection before their initial snapshot was complete.
+        # Sessions in a row that have ended on the same connection before they were synced.
         self._stream_failures = 0
         # The seconds that a newly started agent adds to its timeouts. They grow in `on_timeout`.
         self._startup_extra_seconds = 0
@@ -95,7 +97,7 @@ class MasterChooser:
         self._is_targeted = False
         # Set to `lost_master` when another master redirects the agent back to it and it is not in
         # `unreachable`. That leader is probably alive but busy, so the agent dials no other master in
-        # parallel: an idle one would connect first, and end the attempt to reach the leader.
+        # parallel: the other master would connect first, which ends the attempt to reach the leader.
         self._slow_leader = ""
         # True if the agent dialled the target of a redirect, but another master, dialled in parallel,
         # connected first. The target is now `lost_master`. It may only be slow, so no relay is requested yet.
@@ -138,17 +140,20 @@ class MasterChooser:
             )
 
     def choose_at_random(self, addresses: Sequence[str], current: str) -> str:
-        """Chooses the master of a large cluster to stay connected to, and returns its address."""
+        """Chooses the master of a large cluster to stay connected to, and returns its address.
+
+        `current` is the master that has rejected the registration, and `addresses` the list that it has sent.
+        """
+        # There was no Welcome, but the addresses are stored in the same way.
         self.on_welcome(addresses)
         self.may_choose_master = False
         self._next_address = self._rng.choice(self.announced or [current])
         return self._next_address
 
     def on_stream_interrupted(self, address: str, *, synced: bool) -> int | None:
-        """Handles a stream that has ended in a large cluster while its connection stayed open.
+        """Handles a session that has ended in a large cluster while its connection stayed open.
 
-        Returns the delay before the next stream on that connection, or None to give the connection up.
-        synced: whether the stream had received its complete initial snapshot of objects.
+        Returns the delay before the next session on that connection, or None to give the connection up.
         """
         self._stream_failures = 0 if synced else self._stream_failures + 1
         if self._stream_failures > _STREAM_FAILURES_MAX:

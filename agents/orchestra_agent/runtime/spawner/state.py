@@ -21,18 +21,18 @@ from __future__ import annotations
 import json
 from abc import ABC, abstractmethod
 
-# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
+# This replaces `typing.TYPE_CHECKING`, because importing `typing` would cost the spawner memory.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, ClassVar, Self
 
 
 class StatePart:
-    """An object whose attributes are part of the state."""
+    """An object with attributes to store. Unless it is a Serializable, its owner lists it in PARTS."""
 
     # Attributes that are not stored, because each version creates them itself.
     TRANSIENT: ClassVar[tuple[str, ...]] = ()
-    # Maps a renamed attribute to its old name. It is stored under the old name, which older versions expect.
+    # Maps a renamed attribute to its old name. All versions store it under the old name, to stay compatible.
     STATE_FIELDS: ClassVar[dict[str, str]] = {}
     # Attributes that are StateParts themselves. Their fields are merged into this object's, without nesting.
     PARTS: ClassVar[tuple[str, ...]] = ()
@@ -61,7 +61,7 @@ class StatePart:
 class Serializable(StatePart, ABC):
     """An object that is stored as a whole, with the name of its class."""
 
-    # The old name of a renamed class. It is stored under that name, which older versions expect.
+    # The old name of a renamed class. All versions store it under the old name, to stay compatible.
     STATE_NAME: ClassVar[str] = ""
 
     @classmethod

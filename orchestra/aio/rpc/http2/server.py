@@ -2,8 +2,8 @@
 
 `RpcServer` creates it, and uses it through the interface `rpc.contract.EngineServer`. It opens the listening
 sockets and connects the other parts. An `Acceptor` runs the TLS handshakes, and until its handshake is done,
-a connection is a `PendingConnection`. Then a `ServerConnection` serves it if it is HTTP/2, and an
-`Http1Handover` if it is HTTP/1. All connections share one `ServerState`.
+a connection is a `PendingConnection`. Then a `ServerConnection` serves it if it is HTTP/2. If it is HTTP/1,
+an `Http1Handover` passes it to aiohttp. All connections share one `ServerState`.
 """
 
 import asyncio
@@ -119,9 +119,9 @@ class Http2Server:
 
     async def listen_on(self, bound: socket.socket) -> None:
         """Accepts connections on an additional bound TCP socket, which the server closes when it stops."""
-        # This is the protocol factory, which the event loop calls for each connection that it accepts. uvloop
-        # accepts only one in each iteration, which is too slow on a busy server. So as a side effect,
-        # `accept_at` schedules `bound.accept()` calls of its own for the other waiting connections.
+        # The event loop calls this protocol factory for each connection that it accepts. uvloop accepts only
+        # one connection per iteration, which is too slow on a busy server. So `accept_at` also schedules a
+        # callback that accepts further connections that wait at `bound`.
         accept = partial(self._acceptor.accept_at, bound)
         self._servers.append(
             await asyncio.get_running_loop().create_server(accept, sock=bound, backlog=_BACKLOG)

@@ -5,9 +5,10 @@ in a task: at once for streamed requests, and otherwise when the single request 
 responses and the status.
 
 A Context has the same role as grpc.aio's ServicerContext. A Method has the handler of one gRPC method, and
-the functions that `decode` its requests and `encode` its responses. ServerState has the limits and the open
-calls of the whole server. The connection's `sender` queues the outgoing frames, and does the flow control.
-The "caller" is the gRPC client, and a "block" is a list of HTTP/2 headers, encoded with HPACK.
+the functions that `decode` its requests and `encode` its responses. A response of type `bytes` is already
+encoded. ServerState has the limits and the open calls of the whole server. The connection's `sender` queues
+the outgoing frames, and does the flow control. The "caller" is the gRPC client, and a "block" is a list of
+HTTP/2 headers, encoded with HPACK.
 """
 
 import asyncio
@@ -78,8 +79,9 @@ class ServerCall:
         self._messages: MessageBuffer | None = None
         # Whether the caller has finished sending.
         self._has_request_ended = False
-        # The futures on which `read` waits for a message, and on which `write` waits for flow control.
+        # `read` waits on this future for a message.
         self._waiter: asyncio.Future[None] | None = None
+        # `write` waits on this future while flow control holds back its data.
         self._writable: asyncio.Future[None] | None = None
         self._has_sent_headers = False
         # Whether the responses are compressed with gzip.
@@ -157,7 +159,7 @@ class ServerCall:
         self.task = asyncio.Task(run(message), loop=self.connection.loop, name=self.request_headers.path)
 
     def expire_if_incomplete(self) -> None:
-        """Fails the call if its single request is still incomplete.
+        """Fails the call if its handler has not started, because its single request is still incomplete.
 
         The connection has a periodic timer, and calls this for each call that has been open for at least one
         whole period.
@@ -189,8 +191,8 @@ class ServerCall:
 
     def _close(self) -> None:
         self._closed = True
-        # `stream.owner` and the task both refer to this call. Break these reference cycles, so that the
-        # call's memory is freed at once.
+        # `stream.owner` is this call, and the task refers to it too. Break these reference cycles, so that
+        # the call's memory is freed at once.
         self.stream.owner = self.task = None
         if self._deadline is not None:
             self._deadline.cancel()

@@ -63,7 +63,7 @@ _CADVISOR_SERIES: Final = {
 }
 _MACHINE_SERIES: Final = {"cores": ("cpu_cores", "Processors."), "memory_bytes": ("memory_bytes", "Memory.")}
 # A "block" is a JSON object in /stats/summary, such as `cpu`. This maps each block's fields to counters.
-# `_blocks` computes `cpu_nanocores` from `cpu_millis`, the current usage in millicores.
+# The agent does not send `cpu_nanocores`. It is computed from `cpu_millis`, the current usage in millicores.
 _BLOCKS: Final = {
     "cpu": {"usageNanoCores": "cpu_nanocores", "usageCoreNanoSeconds": "cpu_ns"},
     "memory": {
@@ -105,8 +105,8 @@ class KubeletPages:
         self._pods = {pod.metadata.uid: pod for pod in pods}
         self._now = format_seconds(now_ns // NS_PER_SECOND)
         # `_values[uid][container]` and `_interfaces[uid][interface]` have the counters of a pod's container
-        # or interface. `_values[uid][""]` has the pod's totals. The UID "" stands for the node, so
-        # `_values[""][""]` has the node's totals. The rest of `_values[""]` becomes `systemContainers`.
+        # or interface. `_values[uid][""]` has the pod's totals. The UID "" stands for the node: it has totals
+        # too, and its containers are Kubernetes' "system containers", such as `kubelet` and `runtime`.
         self._values: dict[str, dict[str, dict[str, int]]] = defaultdict(lambda: defaultdict(dict))
         self._interfaces: dict[str, dict[str, Values]] = defaultdict(dict)
         for each in stats.counters:
@@ -130,8 +130,8 @@ class KubeletPages:
         """Returns /runningpods: the names of the pods and containers that have processes, with the images."""
         result = []
         for each in self._counters:
-            # The entry of a whole pod has its name and namespace, since a pod may still run after its object
-            # is deleted. If an agent of an earlier release omits them, they are taken from the Pod object.
+            # The entry with a pod's totals has the pod's name and namespace, since a pod may still run after
+            # its object is deleted. An older agent omits them, and they are then taken from the Pod object.
             stored_pod = self._pods.get(each.uid, core.Pod())
             name = each.name or stored_pod.metadata.name
             if not name or each.container or each.interface:
@@ -199,7 +199,7 @@ class KubeletPages:
                     values,
                     (labels | container_labels) if name else labels,
                 )
-            # A pod's network belongs to no container, so its series are labelled as those of its sandbox.
+            # All containers of a pod share its network. Its series get the labels of a container "sandbox".
             sandbox = {"id": f"{cgroup}/sandbox", "image": "sandbox", "name": uid} if uid else {}
             for name, interface_values in self._interfaces[uid].items():
                 _add_samples(

@@ -46,7 +46,7 @@ from orchestra.objects.kinds.resources import Resource
 V2: Final = "/openapi/v2"
 V3: Final = "/openapi/v3"
 V2_PROTOBUF: Final = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
-# Clients request it under this older name. Go cannot parse that name as the Content-Type of a response.
+# The older name of V2_PROTOBUF, which clients send in Accept. Go cannot parse it as a Content-Type.
 _V2_PROTOBUF_LEGACY: Final = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"
 # The value of `wbits` that makes zlib use the gzip format.
 _GZIP: Final = 16 + zlib.MAX_WBITS
@@ -64,7 +64,7 @@ DOCUMENTS_BYTES_MAX: Final = 32 << 20
 class _Compressed(NamedTuple):
     """A document or a part of one, compressed with gzip."""
 
-    # Identifies the content, and is sent as its ETag. Usually it is the content's SHA-256.
+    # The content's SHA-256, sent as the ETag. A v3 document of custom kinds gets its `_fingerprint` instead.
     digest: str
     # The uncompressed size in bytes.
     size: int
@@ -305,7 +305,7 @@ async def _compress(pieces: Iterable[bytes], *, is_slow: bool = False) -> _Compr
     """
     steps = _compression_steps(pieces)
     if is_slow:
-        # `finish` runs all steps without a pause.
+        # `finish` runs all steps without a pause. Calls with the same `queue_name` run one at a time.
         return await compute_in_thread(partial(finish, steps), queue_name="openapi")
     return await run_time_sliced(steps)
 

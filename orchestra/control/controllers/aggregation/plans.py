@@ -20,8 +20,8 @@ from orchestra.pb import apiregistration, core, discovery
 FAILED_DISCOVERY_CHECK: Final = "FailedDiscoveryCheck"
 MISSING_ENDPOINTS: Final = "MissingEndpoints"
 _MESSAGE_CHARS_MAX: Final = 1024
-# Matches pod names and words with digits, such as addresses and times. They differ between the messages of
-# two checks that fail for the same cause, so the condition is not updated if nothing else has changed.
+# Matches pod names and words with digits, such as addresses and times. These differ even between checks that
+# fail for the same cause, so `set_verdict` ignores them when it compares the messages of two failed checks.
 _VARYING: Final = lazy_pattern(r"pod \S+|\S*\d\S*")
 
 

@@ -33,7 +33,7 @@ log = get_logger("insight")
 # Automated clients write these kinds and subresources constantly, so such writes are not recorded.
 _ROUTINE_KINDS: Final = (kinds.EVENT, kinds.LEASE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
 _ROUTINE_SUBRESOURCES: Final = ("status", "binding")
-# A process records at most this many changes per second, and only counts the rest.
+# A process records at most this many changes per second. Of further changes it reports only their number.
 CHANGES_PER_SECOND: Final = 200
 _BATCH_INTERVAL_SECONDS: Final = 0.5
 # A token bucket limits how many updates are compared to find their changed fields. These are its size and
@@ -153,8 +153,8 @@ class ChangeRecorder(Plugin):
             time=change.time_ns / NS_PER_SECOND,
             type=pb.Mark.CHANGE,
             subject=change.subject.ref,
-            # `application` is meant for the top-level workload, such as a pod's Deployment. Only the direct
-            # owner (the ReplicaSet) is known here. The leader replaces it with the top-level one.
+            # This is the direct owner, such as a pod's ReplicaSet. The leader replaces it with the top-level
+            # workload, such as the Deployment, which the history calls the "application".
             application=change.owner and change.owner.ref,
             reason=change.reason,
             user=change.user,

@@ -19,7 +19,7 @@ import time
 
 from orchestra_agent.runtime.spawner.state import Serializable
 
-# This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
+# This replaces `typing.TYPE_CHECKING`, because importing `typing` would cost the spawner memory.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
@@ -54,6 +54,7 @@ class RotatingLogFile(Serializable):
         self._inode = 0
         # Bytes that were dropped, usually because the disk was full, and that the log does not mention yet.
         self.lost_bytes = 0
+        # Only `empty()` passes no path.
         if path:
             self._open()
 

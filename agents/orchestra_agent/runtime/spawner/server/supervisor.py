@@ -9,8 +9,8 @@ A command's `parent_container` is the id of its container, and is empty for a ma
 `group` is the name of its container's cgroup. Its `tag` is a number that identifies that container on a node
 without cgroups: `process_tags` encodes it in an unused rlimit, which all child processes inherit.
 
-In a container's PID namespace, PID 1 is either the main process (`is_pid_1`) or a "pause process", which is
-there only to be PID 1. `process.kill()` sends SIGKILL to the process, its process group and its pause
+If a container has its own PID namespace (`has_pid_namespace`), PID 1 is either the main process (`is_pid_1`)
+or an idle "pause process". `process.kill()` sends SIGKILL to the process, its process group and its pause
 process. A `Capture` copies one of a container's output streams to its log.
 """
 
@@ -35,6 +35,7 @@ from orchestra_agent.runtime.spawner.server.connection import AgentLink
 from orchestra_agent.runtime.spawner.server.poller import Poller
 from orchestra_agent.runtime.spawner.state import StatePart
 
+# This replaces `typing.TYPE_CHECKING`, because importing `typing` would cost the spawner memory.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar
@@ -79,11 +80,12 @@ class ProcessSupervisor(StatePart):
         self._poller = poller
         self._agent = agent
         self._forker = forker
-        # Called when a container with its own PID namespace has started, to prepare for further starts.
+        # Called when a container with its own PID namespace has started, so that the spawner soon forks a
+        # process in advance for the next container.
         self._on_start = on_start
         # Called with the pod's uid when a container has ended.
         self._on_end = on_end
-        # By id. An ended container stays until the agent has recorded its exit, or its sandbox is closed.
+        # By id. An ended container stays until the agent has recorded its exit, or has torn down its pod.
         self.processes: dict[str, SpawnedProcess] = {}
         # By the pid of each main process, command and pause process that is not reaped yet.
         self._by_pid: dict[int, SpawnedProcess] = {}
@@ -97,7 +99,8 @@ class ProcessSupervisor(StatePart):
         self._dropped_stop_signals: dict[str, float] = {}
         # Whether everything is being killed, so that the spawner can exit.
         self.is_stopping = False
-        # Memory limits that no cgroup enforces, in bytes by the cgroup name of a pod (its uid) or container.
+        # Memory limits in bytes that this class enforces, because the node has no cgroup memory controller.
+        # The key is a pod's uid or a container's `group`.
         self._memory_limits: dict[str, int] = {}
         # By pod uid, the mount points of the pod's file systems in memory, which count towards its limit.
         self.memory_volumes: dict[str, list[str]] = {}
@@ -160,6 +163,7 @@ class ProcessSupervisor(StatePart):
         if process.terminal_socket >= 0:
             # The process has created its own terminal, and sent the descriptor through this socket.
             stdin_fd, output_fds = stdio.receive_terminal(process.terminal_socket)
+            # Keep the terminal as stdin, and create the Captures that copy its output to the log.
             process.capture(stdin_fd, output_fds)
             process.terminal_socket = -1
             self._watch(process)
@@ -412,7 +416,10 @@ class ProcessSupervisor(StatePart):
                 raise OSError(errno.EBUSY, "more memory is in use")
 
     def _limited_containers(self, *more_groups: str) -> dict[SpawnedProcess, list[int]]:
-        """Returns the pids of each running container in a cgroup of `_memory_limits` or `more_groups`."""
+        """Returns the pids of each running container that is under a memory limit.
+
+        Those are the containers whose pod uid or `group` is in `_memory_limits` or in `more_groups`.
+        """
         groups = {*self._memory_limits, *more_groups}
         cgroups = self._forker.cgroups
         running = (
