@@ -80,7 +80,7 @@ class ManifestObject:
     obj: Any
     source: str
     line: int
-    # The object's JSON form.
+    # The object's JSON value. For a custom object, it is the same as `obj`.
     data: Any = field(default=None, compare=False, repr=False)
     # The object's syntax tree, with line numbers. It is kept only for objects that a master may still find
     # invalid (custom objects and those with CEL), so that the master's errors can be given lines.
@@ -108,7 +108,7 @@ class ManifestResult:
 
 @dataclass(frozen=True, slots=True)
 class _Item:
-    """One object in a document: the document itself, or an item of a list in it."""
+    """One API object in a document: the whole document, or an item of a List such as DeploymentList."""
 
     node: TreeNode
     # The object's JSON value. An item of a typed list inherits apiVersion and kind from the list.
@@ -139,7 +139,7 @@ def load_documents(
     YAML aliases may add at most 100,000 values to the whole text.
     """
     loader = _Loader(source, by_name, strict, partial, custom)
-    # What is left of the limits. If YAML aliases exceed theirs, `is_used_up` is set and reading stops.
+    # Counts values against the limits above. `is_used_up` means that aliases have expanded to too much.
     budget = Budget()
     is_whole = True
     try:
@@ -234,8 +234,9 @@ class _Loader:
         if not isinstance(items_node.value, list):
             self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        # The items may leave out apiVersion and kind, and then inherit the list's. `kind` describes the main
-        # API version, such as autoscaling/v2. `view_for` finds another one, such as autoscaling/v1, or None.
+        # The items may leave out apiVersion and kind, and then inherit the list's. `kinds.BY_NAME` has only
+        # each kind's main API version, such as autoscaling/v2. `view_for` returns another version, such as
+        # autoscaling/v1, or None.
         resource = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
         implied = {"apiVersion": resource.api_version, "kind": resource.kind} if resource else {}
         if is_custom_list:
@@ -353,8 +354,8 @@ def _is_independent(root: TreeNode, path: TreePath, violation: Violation, undeco
 
     For a misspelt `comand`, this avoids a second error that `command` is missing.
     """
-    # An error that something is missing may be due to a field that failed to decode. That applies to a field
-    # (`root.at` finds none), and to FieldValueNotFound, as for a volumeMount whose volume is not found.
+    # Any field that failed to decode may be the reason that something else is missing: either a required
+    # field (`root.at` finds none), or the target of a reference (FieldValueNotFound), such as a volume.
     if violation.reason == "FieldValueNotFound" or root.at(path) is None:
         return False
     return not any(path[: len(bad)] == bad or bad[: len(path)] == path for bad in undecoded)

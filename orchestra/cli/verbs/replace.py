@@ -65,7 +65,8 @@ async def _replace_object(
     """Updates one object, or with --force deletes and creates it. Returns the stored object."""
     recreates = session.options.force and not changes.is_server_dry_run
     if changes.is_client_dry_run or recreates:
-        # Validates a custom object locally, so that errors show before the old object is deleted.
+        # Checks a custom object against its schema, so that errors show before the old object is deleted.
+        # Objects of built-in kinds were validated when they were loaded.
         await validate_locally(session, loaded, obj)
     if changes.is_client_dry_run:
         return obj
@@ -88,7 +89,8 @@ async def _delete_existing(session: Session, changes: ChangePrinter, obj: ApiObj
     kind = kind_of(obj)
     name = obj.metadata.name
     try:
-        # `removed` is false if the object is only marked for deletion, as it is while it has finalizers.
+        # `request_namespace` is "" for a cluster-scoped kind. `removed` is false if the object is only marked
+        # for deletion, as it is while it has finalizers.
         old, removed = await session.client.delete(
             kind, request_namespace(kind, obj.metadata.namespace), name, grace_seconds=0
         )

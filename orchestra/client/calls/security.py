@@ -204,8 +204,7 @@ class SecurityCalls:
         in which nodes get certificates, but callers without credentials are still accepted; and SECURE.
         Repeat the call until the returned status shows the last stage that you want.
 
-        close: if True, continues to SECURE, which refuses callers without credentials. If False, stops at
-            MOVING.
+        close: whether to go on to SECURE, which refuses callers without credentials, or to stop at MOVING.
         force: enters SECURE even if some nodes have no certificate yet. Such a node is locked out until it
             joins the cluster again (see `create_join_token`).
         """
@@ -230,7 +229,7 @@ class SecurityCalls:
         return await self._status("Encrypt", pb.EncryptRequest(resources=resources))
 
     async def export_keyring(self) -> trust.Keyring:
-        """Returns the keys that decrypt the cluster's backups."""
+        """Returns the cluster's keyring, which is needed to restore its backups."""
         answer: trust.Keyring = await self._call_method("Access/ExportKeyring", pb.ExportKeyringRequest())
         return answer
 

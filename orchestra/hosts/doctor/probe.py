@@ -87,7 +87,7 @@ def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -
 
 
 def stop(token: str) -> "bool | None":
-    """Stops the listener. Returns whether it has received a datagram, or None if it had exited already."""
+    """Stops the listener. Returns whether it has received a UDP probe, or None if it had exited already."""
     with socket.socket(socket.AF_UNIX) as control:
         try:
             control.connect("\0" + token)

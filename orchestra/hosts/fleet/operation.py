@@ -4,8 +4,8 @@ A "fleet" is a set of hosts that Orchestra manages over SSH. Every fleet command
 runs its steps through it, so that one failing host does not abort the work on the others.
 
 An `InventoryHost` is a machine as the fleet's list of hosts describes it, and a `RemoteHost` runs commands on
-it. A RemoteHost's `name` is its node's name, and its `display_name` is its SSH target. Its `failure` is the
-text of its error, or "" if it has not failed.
+it. A RemoteHost's `name` is its node's name, and its `display_name` is its SSH target: HOST or HOST:PORT,
+without a user. Its `failure` is the text of its error, or "" if it has not failed.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ _HOSTS_AT_ONCE: Final = 32
 class FleetOperation:
     """Runs one command's steps on the hosts of a fleet, and leaves out the hosts that have failed.
 
-    `timeout_seconds` is the time limit of each step.
+    `timeout_seconds` is the time limit of each step on a host, such as a command that is run there.
     """
 
     def __init__(

@@ -22,7 +22,7 @@ _PROPERTIES = "ActiveState,SubState,MainPID,StatusText,Result,NRestarts"
 def status_of(unit: Mapping[str, str]) -> ServiceStatus:
     """Returns the status of a unit, given the properties that `systemctl show` prints.
 
-    A status consists of the process id, which is 0 unless the service is ready, and a text for the user.
+    A ServiceStatus has the process id, which is 0 unless the service is ready, and a text for the user.
     Source: org.freedesktop.systemd1(5).
     """
     state = unit["ActiveState"]

@@ -45,7 +45,7 @@ def _time_s(text: str) -> float | None:
 class Retries:
     """The retry state of one request.
 
-    `is_last` means that there is no other server to fail over to. Only then are server errors retried.
+    Server errors are retried only with `is_last`, which means that there is no other server to try instead.
     """
 
     def __init__(self, *, is_last: bool) -> None:

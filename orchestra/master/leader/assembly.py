@@ -1,11 +1,12 @@
 """Assembles the control plane of a master: the scheduler, the controllers and the agents' sessions.
 
-The control plane runs only at the leader, the one elected master. An agent is the daemon on each node, like
-the kubelet, and its session is its connection to the leader. Insight is the service that computes the data of
-the dashboard and of the diagnostic command `orchestra doctor`.
+The control plane runs only at the leader, the one elected master. The other masters keep their informers
+synced, so that they can take over quickly. An agent is the daemon on each node, like the kubelet, and its
+session is its connection to the leader. Insight is the service that computes the data of the dashboard and of
+the diagnostic command `orchestra doctor`.
 
 This module imports about a quarter of a master's code. It is therefore imported in a background thread, while
-the API already answers requests, and a process that only serves the API never imports it.
+the API already answers requests.
 """
 
 from functools import partial
@@ -87,8 +88,9 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         leader_tasks=lead,
         cluster=backend.cluster_id,
         # Returns True only in the first term of leadership after a graceful stop of all masters. A node that
-        # has not reconnected yet is then assumed to be shut down, not crashed. The lambda defers the lookup,
-        # because the master's start-up code assigns `parts.consume_planned_stop` later.
+        # has not reconnected yet is then assumed to be shut down too, so its volumes do not fail over to
+        # other nodes. The lambda defers the lookup, because the master's start-up code assigns
+        # `parts.consume_planned_stop` later.
         consume_planned_stop=lambda: parts.consume_planned_stop(),  # noqa: PLW0108
         maintenance=start_maintenance_and_insight,
         # While this master does not lead, it copies the leader's history of resource usage.
@@ -108,6 +110,7 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
         node_lease_ms=settings.node_lease_ms,
         # Maintains the built-in objects, such as the default roles, ServiceAccounts and StorageClass.
         default_objects=True,
+        # The ACME server, such as Let's Encrypt, from which TLS certificates are ordered.
         acme=settings.acme,
     )
 

@@ -1,7 +1,7 @@
 """The permissions of Kubernetes' built-in controllers, for the CEL variable `authorizer`.
 
-Orchestra's controllers bypass authorization, so the cluster stores no roles for them. Admission still sees
-their writes under the user names of Kubernetes' controllers. So an admission policy or a webhook's match
+Orchestra's controllers bypass authorization, so the cluster stores no roles for them. But their writes do go
+through admission, under the user names of Kubernetes' controllers. An admission policy or a webhook's match
 condition may ask what such a user may do, and the table below gives the answer. It is never used to authorize
 API requests, so the token of a ServiceAccount with a controller's name gains nothing from it.
 """

@@ -28,8 +28,8 @@ BATCH_EVENTS = 1024
 # An idle watch gets a bookmark after this many revisions.
 BOOKMARK_REVISIONS = 1024
 # Limits of the cache in `WatchHub.batch`: the number of batches, and the events in a batch that is cached.
-SHARED_BATCHES = 64
-SHARED_EVENTS = 256
+CACHED_BATCHES_MAX = 64
+CACHED_BATCH_EVENTS_MAX = 256
 # After more new revisions than this, all watches are woken, instead of matching each event against them.
 _NOTIFY_REVISIONS_MAX = 8192
 
@@ -96,7 +96,7 @@ class HistoryWatch:
         self._ready = ready
         # Every matching event before this revision has been delivered.
         self._next = start
-        # The revision of the last delivered batch.
+        # The revision of the last delivered batch, or the one before `start` if there has been none.
         self._delivered = start - 1
         # Whether there are events or a bookmark to deliver from `_next` on. Only then is the history read.
         self._pending = start <= hub.revision
@@ -115,8 +115,8 @@ class HistoryWatch:
 
     async def __anext__(self) -> WatchBatch:
         if self._behind:
-            # Catching up on a long history must not starve other tasks. Each event loop iteration has a time
-            # budget for long API responses (`for_response`), and `yield_if_due` waits if it is used up.
+            # Catching up on a long history must not starve other tasks. `yield_if_due` waits if this event
+            # loop iteration has used up a time budget. `for_response` picks the budget of long API responses.
             await asyncio.sleep(0)
             await yield_if_due(for_response=True)
         while True:
@@ -293,7 +293,7 @@ class WatchHub:
         Until the next write, calls with the same arguments return the same batch from a cache.
         """
         machine = self.machine
-        if self._batches_revision != machine.revision or len(self._batches) >= SHARED_BATCHES:
+        if self._batches_revision != machine.revision or len(self._batches) >= CACHED_BATCHES_MAX:
             self._batches.clear()
             self._batches_revision = machine.revision
         cache_key = (start, key, range_end, prev_kv)
@@ -304,7 +304,7 @@ class WatchHub:
                 events = [event if event.prev_kv is None else Event(event.type, event.kv) for event in events]
             revision = machine.revision if next_revision is None else next_revision - 1
             result = WatchBatch(revision, events), next_revision
-            if len(events) <= SHARED_EVENTS:
+            if len(events) <= CACHED_BATCH_EVENTS_MAX:
                 self._batches[cache_key] = result
         return result
 
@@ -345,6 +345,7 @@ class WatchHub:
             if self._cached_prefix is None:
                 self._cached_prefix = self._common_prefix()
             common = self._cached_prefix
+            # `after` returns the events with a revision above `since`.
             for event in machine.history.after(since):
                 if event.kv.key.startswith(common):
                     self._notify(event)

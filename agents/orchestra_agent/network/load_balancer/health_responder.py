@@ -55,7 +55,7 @@ class HealthResponder:
             oldest.close()
         self._clients[writer] = None
         try:
-            # Parse the method and the path by hand. The HTTP library h11 would refuse some requests that load
+            # The HTTP library h11 only encodes the response. Its parser would refuse some requests that load
             # balancers send, such as HTTP/1.1 without a Host header.
             async with asyncio.timeout(_REQUEST_TIMEOUT_S):
                 request = await reader.readuntil(b"\r\n\r\n")

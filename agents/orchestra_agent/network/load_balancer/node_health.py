@@ -5,8 +5,8 @@ The status port, 10249, is kube-proxy's loopback port for `/proxyMode`. `health_
 
 In ServiceHealth, `is_healthy` means that the node has received the Services and set up their forwarding.
 `failing_since` is the Unix time since which it is unhealthy, or None. `is_leaving` means that the Node has a
-deletionTimestamp or the taint ToBeDeletedByClusterAutoscaler. `mode` is "nftables" or "userspace".
-`ip_versions` has the node's IP families, 4 or 6.
+deletionTimestamp or the taint ToBeDeletedByClusterAutoscaler. `mode` is what forwards connections to
+Services: "nftables" or "userspace". `ip_versions` has the node's IP families, 4 or 6.
 
 Source: Kubernetes, pkg/proxy/healthcheck/proxy_health.go.
 """

@@ -1,7 +1,8 @@
 """Serves spec.healthCheckNodePort, which tells an external load balancer whether to use this node.
 
-Only LoadBalancer Services with externalTrafficPolicy Local have such a port. The loop in `announcer.py` calls
-`set` and `sync`. The catalog is the node's copy of all Services and EndpointSlices.
+Only LoadBalancer Services with externalTrafficPolicy Local have such a port. The node agent's loop for
+LoadBalancer Services (`announcer.py`) calls `set` and `sync`. The catalog is the node's copy of all Services
+and EndpointSlices.
 
 Source: Kubernetes, pkg/proxy/healthcheck/service_health.go.
 """
@@ -22,7 +23,7 @@ from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 
 
 class HealthChecks:
-    """Answers HTTP requests on each Service's health check port with the number of its endpoints here.
+    """Answers on each Service's health check port with the number of the Service's endpoints on this node.
 
     `on_port(service, port, error)` reports whether a port could be bound: `error` says why not, or is "" on
     success. `is_healthy` returns whether the node's nftables rules for Services are up to date and work.

@@ -58,7 +58,7 @@ def expects_port_variables(container: core.Container, config: ImageConfig) -> bo
 
 
 def listening_address(container: core.Container, pod_address: str) -> str:
-    """Returns the value of HOST for an image's program in a pod with its own network namespace.
+    """Returns the default value of HOST for a container whose pod has its own IP address.
 
     If the container's spec mentions HOST, the program may advertise the value to other pods, so it is the
     pod's address. Otherwise it is the wildcard address, so that a server that binds to $HOST also answers on
@@ -81,7 +81,7 @@ def with_image_command(container: core.Container, config: ImageConfig, words: li
 
 
 def stop_signal(container: core.Container, config: ImageConfig) -> int:
-    """Returns the number of the image's stop signal, or 0 if it is invalid or the container overrides it."""
+    """Returns the image's stop signal number, or 0 if it is unset, invalid or overridden by the container."""
     name = "" if container.lifecycle.stopSignal else config.stop_signal.upper()
     numbers = {str(number): number for number in range(1, _SIGNAL_MAX + 1)}
     return numbers.get(name) or SIGNALS.get(f"SIG{name.removeprefix('SIG')}", 0)

@@ -93,7 +93,7 @@ class WebSocketConnection:
             await deliver(self.channels[number].inbox, data, self._socket.keep_alive)
 
     async def _send(self, number: int, data: bytes, is_last: bool) -> None:
-        """Sends bytes on a channel. With `is_last`, the handler closes the channel, and `data` is empty."""
+        """Sends bytes on a channel. `is_last` means that the handler has closed it, and `data` is empty."""
         if is_last:
             # The server does not signal the end of a single channel on a WebSocket.
             return

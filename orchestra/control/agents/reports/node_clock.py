@@ -71,7 +71,7 @@ class NodeClock:
         return copy
 
     def translate_to_send(self, message: Message) -> None:
-        """Translates the timestamps in a message for the node, in place."""
+        """Translates a message's timestamps from the master's clock to the node's, in place."""
         if self.ahead_ns:
             _shift(message, by_ns=self.ahead_ns, latest_ns=None)
 
@@ -115,7 +115,7 @@ def _has_times(type_: Descriptor) -> bool:
 
 
 def _shift(message: Message, by_ns: int, latest_ns: int | None) -> None:
-    """Adds `by_ns` to every Time in the message, in place. `latest_ns`, if given, caps the results."""
+    """Adds `by_ns` to every Time in the message, except in maps. `latest_ns`, if given, caps the results."""
     for field, value in message.ListFields():
         type_ = field.message_type
         if type_ is None or not _has_times(type_):

@@ -50,6 +50,7 @@ class RolesReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates or updates each role and binding that differs from its desired state."""
         cluster_roles, bindings, roles = self.informers
+        # The plans return the desired state of those objects that are missing or differ from it.
         cluster_wide_to_write = list(plan(cluster_roles.list(), bindings.list()))
         system_roles_to_write = plan_in_namespace(roles.list(SYSTEM_NAMESPACE))
         planned = (*cluster_wide_to_write, *system_roles_to_write)

@@ -1,7 +1,8 @@
 """Creates the Service kube-dns in kube-system whenever it is missing.
 
 Orchestra runs no DNS pods: each node's agent (its kubelet) answers the queries to this Service's cluster IP.
-A user who runs other DNS servers can give the Service a selector or change its labels. It is then left alone.
+A user who runs other DNS servers can give the Service a selector or change its labels, and this controller
+does not undo that.
 """
 
 from ipaddress import ip_address
@@ -76,8 +77,8 @@ class DnsServiceReconciler:
         # Orchestra records the cluster's pod CIDRs in an annotation of the default ServiceCIDR. So `ranges`
         # has both the Service ranges and the pod ranges.
         ranges = ranges_of(default_cidr)
-        # The nodes serve DNS in the IP family of the first pod range, so prefer a Service range of that
-        # family.
+        # On a dual-stack cluster, the agents answer DNS queries only in the IP family of the first pod range.
+        # So prefer a Service range of that family.
         preferred_networks = [
             each for each in ranges.services for pods in ranges.pods[:1] if each.version == pods.version
         ]

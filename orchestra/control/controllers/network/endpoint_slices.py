@@ -1,8 +1,8 @@
 """The EndpointSlice controller: keeps the slices of each Service current with the Service's pods.
 
-`plans.endpoint_slices` computes the writes. A *full* plan reads all pods of a Service, and is needed only
-after the Service has changed or another client has written one of its slices. Otherwise an *incremental* plan
-reads only the pods that have changed.
+`plans.endpoint_slices` computes the writes. A *full* plan reads all pods of a Service, and an *incremental*
+plan only those that have changed. The incremental one is used if nothing but pods has changed since the last
+plan, unless the Service uses topology aware routing or scale to zero (see below).
 
 Every written slice is sent to every node, so slice writes have a cluster-wide rate limit. While it is
 exceeded, the pod changes of each Service are delayed for a few seconds and written as a batch.
@@ -12,7 +12,7 @@ Two features that Kubernetes lacks make the endpoints of ready pods count as not
 - Scale to zero (`sleeping_workloads.py`). Shortly before the pods of an idle workload are stopped, their
   endpoints are *withdrawn*, so that they get no new connections.
 - When many nodes become unreachable at once, updating the statuses of all their pods takes long. The node
-  lifecycle controller lists such nodes as *cut off*, so that the slices need not wait for those updates.
+  lifecycle controller lists such nodes as *cut off*, and their pods count as not ready from then on.
 
 A slice is *managed* if its `managed-by` label names this controller. In event handlers, `latest(old, new)` is
 the object's new state, or its last state if it was deleted.
@@ -66,8 +66,8 @@ BY_SERVICE = "service"
 # The rate limit allows a burst of this many seconds' worth of writes.
 _BURST_SECONDS: Final = 5
 # The rate limit delays a pod change until at most this long after the last write of the Service's slices.
-# It does not delay the change of a pod that stops being ready or is deleted, unless the pod's node is cut
-# off.
+# There is no delay when a pod stops being ready or is deleted, unless its node is cut off: then the pod
+# already counts as not ready.
 _DELAY_NS_MAX: Final = 4 * NS_PER_SECOND
 # Replaces _DELAY_NS_MAX for the pods of a node that was just cut off, is no longer cut off, or has a new
 # zone.
@@ -145,9 +145,8 @@ class EndpointSlicesReconciler:
         self._rate_limiter = TokenBucketLimiter(
             context.settings.slice_writes_per_second, _BURST_SECONDS, _DELAY_NS_MAX
         )
-        # A second rate limit. It applies only while `bursts.is_active`, which means that very many pods in
-        # the cluster are changing. It delays a write by up to 30 seconds more, if `reconcile` finds that the
-        # write can wait.
+        # A second rate limit, which applies only while very many pods in the cluster are changing
+        # (`bursts.is_active`). It adds up to 30 seconds to a write that is not urgent (see `can_wait`).
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._scale_to_zero_index = scale_to_zero_index
         scale_to_zero_index.on_slices_outdated = self._queue_full_plan
@@ -280,7 +279,7 @@ class EndpointSlicesReconciler:
             return DONE
         self._burst_throttle.forget(key)
         changed = pending.changed
-        # If a write below fails, `versions` stays None, and the retry makes a full plan.
+        # If a write below fails, `pending.versions` stays None, and the retry makes a full plan.
         pending.versions = None
         pending.changed = {}
         pending.delay_ns_max = _DELAY_NS_MAX
@@ -296,6 +295,7 @@ class EndpointSlicesReconciler:
             pending.rate_limit_delay_ns = self._rate_limiter.spend(pending.written_ns, count)
         written = await write_slices(self._writes, key, plan)
         if self._zone_capacities is not None:
+            # `hint_problems` has the reasons why endpoints got no topology hints.
             self._zone_capacities.report(service, plan.hint_problems)
         for endpoint_slice in plan.delete:
             del versions[endpoint_slice.metadata.name]

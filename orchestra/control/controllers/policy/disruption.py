@@ -36,7 +36,8 @@ from orchestra.store.objects.verbs.evicting import custom_replicas
 class BudgetsReconciler:
     """Counts the pods of each budget, and writes the counts to its status.
 
-    Unlike in Kubernetes, the eviction API counts the pods itself, so it is safe for this status to lag.
+    Unlike in Kubernetes, an eviction does not trust these counts but counts the pods itself, so it is safe
+    for them to lag.
     """
 
     def __init__(self, context: ControllerContext) -> None:
@@ -83,8 +84,8 @@ class BudgetsReconciler:
         budget = self._budgets.get(*key)
         if budget is None:
             return DONE
-        # An eviction updates the budget and deletes the pod in one transaction. Wait until the pod cache has
-        # caught up with the budget, or an evicted pod could be counted from its state before the eviction.
+        # An eviction writes the budget's status and deletes the pod in one transaction. Wait until the pod
+        # cache has caught up with the budget, or an evicted pod could still be counted as healthy.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
         # The iteration pauses now and then, so that other tasks can run.
         selected = [pod async for pod in iterate_time_sliced(self._selectors.pods(key))]

@@ -1,7 +1,7 @@
 """CEL's operators (arithmetic, comparison, indexing, `in`), `size`, and the functions of optional values.
 
-Operators have cel-go's internal names, in which `_` marks an operand: `_+_`, `-_`, `_[_]`. Names with `@`
-are internal, and cannot be written in an expression. `function` declares `name(a, b)` or an operator, and
+Operators are named as in cel-go, where `_` marks an operand: `_+_`, `-_`, `_[_]`. Names with `@` are
+internal, and cannot be written in an expression. `function` declares `name(a, b)` or an operator, and
 `method` declares `a.name(b)`. Both take the name, the argument types, the result type, the implementation,
 and optionally a function that computes the cost. A and B are type variables.
 
@@ -177,6 +177,7 @@ def _charged_lookup(run: EvalRun, entries: Mapping[Any, Any], key: Any) -> Any:
 
 
 def _optional_element(run: EvalRun, container: Any, key: Any) -> Any:
+    """Implements `container[?key]`: returns the element as an optional, which is empty if it is missing."""
     return get_element(run, Optional(container), key)
 
 
@@ -299,7 +300,7 @@ OVERLOADS: Final = (
     *_comparisons(),
     *_containers(),
     function("!_", (BOOL,), BOOL, lambda _, value: not value),
-    # cel-go's loop condition for the macros `all` and `exists`. It is only declared: no macro here calls it.
+    # cel-go's macros `all` and `exists` call this, but Orchestra's do not, so it needs no implementation.
     function("@not_strictly_false", (BOOL,), BOOL, _implemented_by_planner),
     function("_?_:_", (BOOL, A, A), A, _implemented_by_planner),
     function("optional.of", (A,), _OPTIONAL, lambda _, value: Optional(value)),

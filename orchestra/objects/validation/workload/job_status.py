@@ -1,10 +1,8 @@
-"""Validates writes to a Job's status.
+"""Validates writes to a Job's status, by the built-in Job controller or an external one (`spec.managedBy`).
 
-With `spec.managedBy`, the writer may be an external controller.
-
-`errors.lenient` collects the errors of checks that were added after Orchestra's release 0.4.0. They reject a
-write through the Kubernetes REST API. For compatibility, they are only warnings if the write comes from a
-built-in controller or through Orchestra's own gRPC API.
+`errors.lenient` is a second FieldErrors, for checks that were added after Orchestra's release 0.4.0. Its
+errors reject a write through the Kubernetes REST API. For compatibility, they are only warnings if the write
+comes from a built-in controller or through Orchestra's own gRPC API.
 
 Source: Kubernetes' ValidateJobStatusUpdate.
 """

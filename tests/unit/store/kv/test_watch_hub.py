@@ -9,7 +9,7 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.kv.watch_hub import (
     BATCH_EVENTS,
     BOOKMARK_REVISIONS,
-    SHARED_BATCHES,
+    CACHED_BATCHES_MAX,
     HistoryWatch,
     WatchHub,
 )
@@ -178,12 +178,12 @@ async def test_shared_batches_are_dropped_after_a_write(store: MemoryStore) -> N
 
 
 async def test_the_number_of_shared_batches_is_bounded(store: MemoryStore) -> None:
-    for _ in range(3 * SHARED_BATCHES):
+    for _ in range(3 * CACHED_BATCHES_MAX):
         await put(store, b"k")
-    for start in range(1, 3 * SHARED_BATCHES):
+    for start in range(1, 3 * CACHED_BATCHES_MAX):
         with store.watch(b"k", start_revision=start) as watch:
             await anext(watch)
-    assert len(store._watches._batches) <= SHARED_BATCHES
+    assert len(store._watches._batches) <= CACHED_BATCHES_MAX
 
 
 async def test_a_watch_from_a_future_revision_bookmarks_its_start(store: MemoryStore) -> None:

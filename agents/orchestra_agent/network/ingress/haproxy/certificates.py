@@ -1,9 +1,9 @@
 """Decides which TLS certificate the ingress proxy presents for each server name, and renders its crt-list.
 
-A front is one listening port, and a host is one host name on it with its rules and its certificate (see
-`routes_v1.proto`). A host is exact, a wildcard ("*.SUFFIX"), or nameless, which matches all names. A wildcard
-with `one_label` matches exactly one label, as in an Ingress. A host without a certificate inherits that of
-the next less specific host. `plan.py` calls this module, which does no I/O.
+A front is one listening port, and a host is a virtual host on it, with its rules and its certificate (see
+`routes_v1.proto`). A host's name is exact, a wildcard ("*.SUFFIX"), or empty, which matches all names. A
+wildcard with `one_label` matches exactly one label, as in an Ingress. A host without a certificate inherits
+that of the next less specific host. `plan.py` calls this module, which does no I/O.
 """
 
 import binascii
@@ -85,13 +85,13 @@ def _inheritable(keys: list[_Key], own: Mapping[_Key, str], hosts: list[routes.H
     if not hosts:
         return keys
     namespaces = {key: own[key].partition("/")[0] for key in keys}
-    # If all the host's rules come from Ingresses, it may inherit from the namespaces of those Ingresses,
-    # and from kube-system, which only administrators write to. For any other host, the result is None.
+    # A host whose rules all come from Ingresses may inherit from the namespaces of those Ingresses, and from
+    # kube-system, which only administrators write to. For any other host, `trusted` is None.
     trusted = trusted_namespaces(hosts[0])
     if trusted is None:
         # The host belongs to a Gateway's listener, and may inherit only from the namespace of that listener's
-        # certificate. Only Ingresses set `one_label`, so the listener is taken to be the most specific host
-        # without it.
+        # certificate. A key with `one_label` comes from an Ingress, so the first key without it is taken to
+        # be the listener's.
         listener = next((key for key in keys if not key[1]), keys[0])
         trusted = {namespaces[listener]}
     return [key for key in keys if namespaces[key] in trusted]

@@ -30,7 +30,7 @@ class DependentObserved:
     """The input of `plan_dependent`: an object that has owner references."""
 
     obj: ApiObject
-    # The state of each owner, by uid.
+    # The state of each owner, by uid. An owner without an entry counts as PRESENT.
     owners: Mapping[str, OwnerState]
     # Whether the object is itself the owner of other objects.
     has_dependents: bool = False
@@ -78,7 +78,7 @@ class OwnerPlan:
     orphan: tuple[ApiObject, ...] = ()
     # The dependents that the controller puts in its work queue, so that `plan_dependent` is called for them.
     queue: tuple[ApiObject, ...] = ()
-    # The finalizer whose removal lets the owner's deletion finish, or "" to remove none yet.
+    # The finalizer to remove from the owner, so that its deletion can finish, or "" to remove none yet.
     finish: str = ""
 
 

@@ -1,9 +1,8 @@
 """Chooses the nodes on which the data of lost volumes is restored from a backup.
 
 Orchestra provisions each PersistentVolume as a directory on one node, which `volumes.node_of` reads from the
-volume's node affinity. `lost` has the volumes to restore: those whose data is gone, and those that the user
-has chosen to overwrite with the backup. The command line (`cli.verbs.volume_backups`) calls this pure
-function.
+volume's node affinity. A volume counts as "lost" if its data is gone, or if the user has chosen to overwrite
+it with the backup. The command line (`cli.verbs.volume_backups`) calls this module, which does no I/O.
 """
 
 from collections import Counter, defaultdict
