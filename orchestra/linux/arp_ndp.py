@@ -64,7 +64,7 @@ class AddressQuery:
 def decode_query(ether_type: int, payload: bytes, mac: bytes) -> AddressQuery | None:
     """Decodes an ARP request or a neighbour solicitation, and returns None for anything else.
 
-    `mac` is the source address of the frame.
+    `mac` is the source MAC address of the Ethernet frame that carried `payload`.
     """
     if ether_type == ARP:
         source = payload[14:18]
@@ -142,6 +142,7 @@ def _neighbour_advertisement(target: bytes, mac: bytes, destination: bytes, flag
 def _icmpv6_packet(source: bytes, destination: bytes, message: bytearray) -> bytes:
     """Fills in the message's checksum, and returns the message with an IPv6 header before it."""
     message[2:4] = _checksum(source + destination, bytes(message)).to_bytes(2)
+    # The header's first four bits are the IP version, 6.
     return struct.pack("!IHBB", 6 << 28, len(message), ICMPV6, 255) + source + destination + message
 
 

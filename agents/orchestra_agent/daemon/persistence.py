@@ -1,7 +1,8 @@
 """Restores the API objects that the node needs from its disk at start, and stores their later changes.
 
 With this copy (`local_store.py`), a node that boots without reaching a master (a server of the control plane)
-still runs its pods and serves its Services. `agent.py` calls `Persistence.start` once.
+still runs its pods and serves its Services. `agent.py` restores the Services itself, and then calls
+`Persistence.start` once.
 """
 
 import asyncio
@@ -55,7 +56,7 @@ class Persistence:
         if stored.configs:
             self.configs.load(stored.configs)
         self.configs.subscribe(lambda _: self.store.save_configs(self.configs.dump))
-        # The volumes are stored as a master's update (the protobuf message `Orders`), and applied like one.
+        # The volumes are stored as `Orders`, the protobuf message in which a master sends updates to a node.
         self.volumes.handle(wire.Orders.FromString(stored.volumes))
         self.volumes.subscribe(lambda: self.store.save_volumes(self.volumes.dump))
         supervisor.start("store", self.store.run)

@@ -13,7 +13,8 @@ Most operations do what their names say. These are the others:
 - `open` and `close` create and end a pod's sandbox. `network` returns a file descriptor of its network
   namespace. `file` returns one through which the agent can rewrite a pod's file, such as /etc/hosts.
 - `attach` returns descriptors of a container's standard streams, and `end_input` closes its standard input.
-- `remember` saves a pod's state in the spawner, so that it survives an agent restart. `forget` drops it.
+- `remember` saves a pod's state in the spawner, so that it survives an agent restart. `forget` deletes that
+  saved state.
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
 - `lease` postpones the deadline at which the spawner kills the pods with the annotation
   `orchestra.dev/at-most-one`. That deadline lets the control plane replace them if the node is unreachable.
@@ -85,7 +86,7 @@ class SpawnerClient:
         self._commands: dict[str, asyncio.Future[int]] = {}
         # None means that the spawner is lost. The queue needs no size limit, as a container exits only once.
         self._exits: asyncio.Queue[Exit | None] = asyncio.Queue()
-        # Whether this agent has received the list of containers (the operation `list`).
+        # Whether the reply to `list` has arrived. Before that, errors that no caller awaits are ignored.
         self._has_list = False
         # Why the spawner is lost; "" while the connection works.
         self._why_lost = ""
@@ -270,6 +271,7 @@ class SpawnerClient:
                 RuntimeFailure("the agent has too many open files: raise ulimit -n", errno.EMFILE)
             )
             return
+        # Only a streaming `execute` returns descriptors. Its command still runs, and its exit comes later.
         if op == "execute" and fds:
             self._register_command(message)
         future.set_result(reply)

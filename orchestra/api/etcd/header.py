@@ -22,7 +22,7 @@ class HeaderFactory:
         self._response = pb.PutResponse(header=self.at_revision(revision=0, term=0))
         # This is a reference into `_response`, so assigning to its fields changes that message.
         self._header = self._response.header
-        # The revision, the term and the bytes of the header that was encoded last.
+        # The cache of `encoded`: the revision, the term and the result of its last call.
         self._encoded = (-1, -1, b"")
 
     def fill(self, header: pb.ResponseHeader, revision: int) -> None:

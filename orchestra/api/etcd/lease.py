@@ -55,8 +55,8 @@ class LeaseService:
         return pb.LeaseGrantResponse(header=self._headers.at_current_revision(), ID=lease, TTL=ttl_seconds)
 
     async def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
-        # Revoking deletes the lease's keys without admission control. `right_to_overwrite` is like
-        # `right_to`, but always requires cluster-admin for a key that holds a Kubernetes object.
+        # Revoking deletes the lease's keys. For a key that holds a Kubernetes object, that bypasses admission
+        # control, so `right_to_overwrite` requires cluster-admin. For other keys it equals `right_to`.
         await self._authorize_keys(request.ID, partial(right_to_overwrite, "delete"))
         await self._store.lease_revoke(request.ID)
         return pb.LeaseRevokeResponse(header=self._headers.at_current_revision())
@@ -93,7 +93,7 @@ class LeaseService:
         """Returns a lease's remaining time. A TTL of -1 means that the lease does not exist."""
         try:
             remaining = await self._backend.lease_remaining(request.ID)
-            # A lease granted through another member may not be applied here yet.
+            # That answer comes from the Raft leader. This member may not have applied the lease's grant yet.
             await self._store.read_barrier()
         except LeaseNotFound:
             remaining = -1

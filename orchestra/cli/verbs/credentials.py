@@ -100,6 +100,7 @@ async def _list_tokens(session: Session) -> int:
         [
             each.id,
             _ROLE_BY_TOKEN_TYPE[each.type],
+            # How many machines have joined with the token, and how many may.
             f"{each.uses}/{each.uses_max or 'any'}",
             expires,
             age,
@@ -201,8 +202,8 @@ async def _revoke(subject_type: Any, session: Session) -> int:
 
 _MASTER = Flag(
     "master",
-    "The addresses at which the new machine or user reaches the masters (HOST:PORT,...; default: the "
-    "advertised ones).",
+    "The addresses at which the new machine or user reaches the masters (HOST:PORT,...; default: those "
+    "that the masters advertise).",
     type="list",
 )
 _TOKEN_FLAGS = (

@@ -81,7 +81,7 @@ class InsightLeader:
             if interval_seconds:
                 sampler = UsageSampler(self._history, self._hub, self._objects.clock, interval_seconds)
                 supervisor.start("samples", sampler.run)
-            # Waits until `run` is cancelled. It would only report a task that had `restart=False`.
+            # Waits until `run` is cancelled: a task that the supervisor restarts does not count as a failure.
             await supervisor.wait_for_failure()
 
     def overview(self, request: pb.OverviewRequest) -> AsyncGenerator[pb.OverviewUpdate, None]:

@@ -4,15 +4,15 @@ Every master (control plane server) serves the registry. `server.py` creates a `
 request, checks that the caller has the request's `rights`, and then calls `answer`.
 
 A "piece" is the file of one blob or manifest on a master's disk. `service.pieces` reads these files, and
-copies them between masters through the path /v2/_pieces/, which is not in the specification. The metadata of
-blobs and manifests are records in the cluster's key-value store. A "draft" is the temporary file of an
-upload: `disk.draft` creates one, and `disk.commit` verifies its digest and stores it durably. `disk.run`
-calls a blocking function in a thread. `uploads.use` locks an upload session and yields its draft, and
-`uploads.end` closes the session.
+copies them between masters through the path /v2/_pieces/, which is not in the specification. A "draft" is the
+temporary file of an upload: `disk.draft` creates one, and `disk.commit` verifies its digest and stores it
+durably. `disk.run` calls a blocking function in a thread. `uploads.use` locks an upload session and yields
+its draft, and `uploads.end` closes the session.
 
-An `ImageRecord` describes one tag, manifest or blob: its kind, repository, name (a tag or a digest), digest,
-size and time of push. `key_of` returns a record's key or, with fewer arguments, a prefix of keys. The context
-variable CALLER has the authenticated caller, and `image_right` is the RBAC permission for a repository.
+An `ImageRecord`, stored in the cluster's key-value store, describes one tag, manifest or blob: its kind,
+repository, name (a tag or a digest), digest, size and time of push. `key_of` returns a record's key or, with
+fewer arguments, a prefix of keys. The context variable CALLER has the authenticated caller, and `image_right`
+is the RBAC permission for a repository.
 """
 
 import re
@@ -91,7 +91,7 @@ class RegistryRequest:
     async def _is_available(self, record: ImageRecord) -> bool:
         """Whether this master has a blob's file or can fetch it.
 
-        If not, the client is told that the blob is missing and uploads it, which restores a lost blob.
+        If not, the callers treat the blob as missing. A pushing client then uploads it, which restores it.
         """
         try:
             # Fetches the file from another master, unless this one has it.
@@ -122,8 +122,8 @@ class RegistryRequest:
         if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
             found = await self._records.find(key_of(BLOBS, source, digest))
             if found is not None and await self._is_available(found):
-                # `add` fails if one of `required_records`, which are pairs of a key and a Descriptor, is
-                # missing. That happens if the blob has been deleted from `source` meanwhile.
+                # For each (key, Descriptor) in `required_records`, `add` checks that a record with that key
+                # and size exists. So it fails if the blob has been deleted from `source` meanwhile.
                 source_blob = Descriptor(media_type="", digest=digest, size=found.size)
                 required_records = [(found.key, source_blob)]
                 await self._records.add(found._replace(repository=self._repository), required_records)

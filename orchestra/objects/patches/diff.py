@@ -1,15 +1,16 @@
 """Computes a strategic merge patch by a three-way diff, as client-side apply does.
 
 The three inputs are `original` (the last applied configuration), `modified` (the new configuration) and
-`current` (the live object). In the helpers, `wanted` is a part of `modified`, and `present` the same part of
-`current`. The helpers that take `patch` and `key` diff the field named `key`, and add the result to `patch`.
+`current` (the live object). In the helpers, `wanted` is a part of `modified`, `present` the same part of
+`current`, and `before` that of `original`. The helpers that take `patch` and `key` diff the field named
+`key`, and add the result to `patch`.
 
 `copy_for_patch` copies a value without its nulls and patch directives, and `clone` copies it exactly.
 `json_equal` compares JSON values, and `identity` converts a JSON value to a key for a dict or a set.
 
 PATCH, RETAIN_KEYS, SET_ORDER and DELETE_FROM are the directives `$patch`, `$retainKeys`, `$setElementOrder/`
-and `$deleteFromPrimitiveList/`. A `Schema` describes the fields of a message. Each `Field` has the `schema`
-of its nested message, and its patch strategy: `replace` (as a whole), `retain_keys`, `merge_key`, or
+and `$deleteFromPrimitiveList/`. A `Schema` describes the fields of a protobuf message. Each `Field` has the
+`schema` of its nested message, and its patch strategy: `replace` (as a whole), `retain_keys`, `merge_key`, or
 `merge_set` (a list of scalars that is merged as a set).
 
 Source: Kubernetes, apimachinery/pkg/util/strategicpatch/patch.go (CreateThreeWayMergePatch), with two

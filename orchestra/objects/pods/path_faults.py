@@ -19,7 +19,11 @@ _OTHERS: Final = " and others"
 
 
 class PathFaultType(Enum):
-    """The types of fault, most severe first. The name is the condition's reason, the value its message."""
+    """The types of fault, most severe first.
+
+    The condition's reason is the name of the most severe type found. Its message has one sentence for each
+    type found, with the type's value as the template.
+    """
 
     PacketsDoNotArrive = "this node's packets do not arrive at {nodes}, although packets come from there"
     # "The machine's own address" is the other node's IP address, as opposed to one in its pod CIDR.

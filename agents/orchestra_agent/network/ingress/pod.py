@@ -2,8 +2,9 @@
 
 `manager.py` has one `ProxyPod` for the ingress proxy, and one for the relay. The relay is a second HAProxy
 that is needed only if the node agent (Orchestra's kubelet) runs without root: it forwards connections from
-the machine's ports to the proxy. The readiness and liveness probes of these two pods are done here, through
-HAProxy's admin socket. A pod's `worker` is the agent's object that runs the pod's lifecycle state machine.
+the machine's ports to the proxy's Unix sockets. The readiness and liveness probes of these two pods are done
+here, through HAProxy's admin socket. A pod's `worker` is the agent's object that runs the pod's lifecycle
+state machine.
 
 A container's `run` is a number that grows with each restart. An endpoint is the address of a backend to which
 HAProxy sends requests. A `ProxyEnvironment` has the facts about the node that the manifests depend on.
@@ -126,7 +127,7 @@ class ProxyPod:
 
     @property
     def program(self) -> HAProxyProgram | None:
-        """The program that runs in the pod, or None if none does."""
+        """The path and version of the HAProxy that runs in the pod, or None if none does."""
         worker = self.worker
         if worker is None or not worker.state.app_containers[0].is_running:
             return None
@@ -190,8 +191,8 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return
         state = worker.state
-        # A deleted pod needs a second event only to cut short the grace period (`state.grace_ns`) that it
-        # is using to stop.
+        # If the pod is deleted already, a second PodDeleted is sent only to cut short a grace period
+        # (`state.grace_ns`) that is still running.
         if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
             termination_grace_period_ns = state.plan.grace_ns
             grace_ns = 0 if at_once else termination_grace_period_ns
@@ -204,11 +205,13 @@ class ProxyPod:
         if (worker := self.worker) is None:
             return
         self._attach_volume(worker, program)
-        # HAProxy runs with `user` as both its user ID and its group ID. The group may only read `folder`,
-        # and the user owns the sockets' folders. Without a runAsUser, -1 makes chown change nothing.
+        # HAProxy runs with `user` as both its user ID and its group ID. The group may only read `folder`.
+        # Without a runAsUser, -1 makes chown change nothing.
         user = worker.pod.spec.containers[0].securityContext.runAsUser or -1
         os.chown(self.folder, -1, user)
         self.folder.chmod(0o2750 if user > 0 else 0o700)
+        # HAProxy must own the folders of its Unix sockets. If the pod has a volume "sockets", that is the
+        # folder through which the relay connects to the proxy.
         relay_socket_folders = (
             each.volumeSource.hostPath.path for each in worker.pod.spec.volumes if each.name == "sockets"
         )
@@ -285,6 +288,7 @@ class ProxyPod:
             self._probed_at = now
             liveness_failure = "" if serves else "HAProxy does not answer"
             readiness_failure = liveness_failure
+            # `listeners` has only the ports for which the agent has found an address to listen on.
             if serves and self._applied is not None and not self._applied.listeners:
                 readiness_failure = "HAProxy can listen on none of its ports"
             for probe, why in (

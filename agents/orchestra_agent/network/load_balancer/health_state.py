@@ -11,7 +11,9 @@ from typing import NamedTuple
 class ServiceHealth(NamedTuple):
     """Whether and how a node forwards the traffic of Services."""
 
-    # The Unix time, in seconds, since which the node has been unhealthy; None while it is healthy.
+    # None while the node is healthy. It is unhealthy if, for example, it has not received the Services yet or
+    # cannot apply its nftables rules. Then this is the Unix time, in seconds, of the last change of its
+    # network's state (the node condition PodNetwork).
     failing_since: float | None
     # Whether the Node has a deletionTimestamp or the taint ToBeDeletedByClusterAutoscaler. /healthz then
     # fails, so that load balancers send it no new connections.

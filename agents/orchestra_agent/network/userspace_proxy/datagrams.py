@@ -76,7 +76,7 @@ class DatagramPort:
 
     `balancer` returns the port's balancer, or None if the port has been removed. If the Service can scale to
     zero, `hold` is called for each datagram with its size and a function that sends it. `hold` returns True
-    if it takes the datagram over, to send it once a pod has started.
+    if it takes the datagram over, to send it once a pod has started, and False if it need not wait.
     """
 
     def __init__(
@@ -164,8 +164,8 @@ class _Flow:
         port.clients[client] = self
         # The balancer counts the flow as a connection from `connecting` until `disconnected`.
         balancer.connecting(endpoint)
-        # A connection counts as unanswered until the endpoint sends its first byte, and a pod's termination
-        # waits for its unanswered connections. Many UDP protocols never reply, so mark this one as answered.
+        # The balancer counts a new connection as unanswered, and the node delays a pod's termination while
+        # it has such connections. Many UDP protocols never reply, so mark this one as answered at once.
         balancer.answered(endpoint)
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._read)
 
@@ -179,6 +179,7 @@ class _Flow:
     def _read(self) -> None:
         try:
             data, sender = self._socket.recvfrom(_DATAGRAM_BYTES)
+            # An unconnected socket also receives datagrams from senders other than the endpoint.
             if sender[1] == self.endpoint.port:
                 self._port.flows.touch(self)
                 self._port.socket.sendto(data, self._client)

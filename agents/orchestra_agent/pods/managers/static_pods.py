@@ -2,8 +2,9 @@
 
 They run with or without a connection to the control plane. The node agent has one `StaticPodManager`, which
 watches the folder. When a file changes, its pod is stopped, and then replaced by one with a new uid. A worker
-is the task that runs one pod, and the `PodRegistry` has all workers of the node, by their pod's uid.
-`registry.tell` sends a worker one of the messages in the module `events`, which are not Kubernetes Events.
+is the task that runs one pod, and its `title` is the pod's "namespace/name". The `PodRegistry` has all
+workers of the node, by their pod's uid. `registry.tell` sends a worker one of the messages in the module
+`events`, which are not Kubernetes Events.
 """
 
 import asyncio
@@ -36,7 +37,7 @@ _MANIFEST_SUFFIXES: Final = (".yaml", ".yml", ".json")
 
 
 def _static_pod_uid(node: str, path: Path, data: bytes) -> str:
-    """Returns a static pod's uid, a hash of the node, the path and the content, which survives restarts."""
+    """Hashes the node, the path and the content. So a pod keeps its uid when the agent restarts."""
     digest = hashlib.md5(b"\0".join((node.encode(), str(path).encode(), data)), usedforsecurity=False)
     return digest.hexdigest()
 
@@ -113,15 +114,16 @@ class StaticPodManager:
         self._wanted: dict[Path, core.Pod] = {}
         # The error that was last reported for each invalid file, or for the folder itself.
         self._errors: dict[Path, str] = {}
-        # The errors whose Events are not recorded yet. The thread that finds them must not call `record`.
+        # The errors whose Events are not recorded yet. `_read_folder` finds them in a thread, but `record`
+        # must be called on the event loop.
         self._new_errors: list[str] = []
         # The last result of `duplicate_manifests`, so that each duplicate is reported once.
         self._duplicates: dict[Path, Path] = {}
         # The files that were invalid when the agent started.
         self._invalid_at_start: set[Path] = set()
         # The uids of the static pods that were running when the agent started. An invalid file does not show
-        # which pod it defines, so `_apply` stops none of these pods until all files in `_invalid_at_start`
-        # are fixed or removed. It is None before the first sync.
+        # which pod it defines, so `_apply` stops none of these pods while a file in `_invalid_at_start` is
+        # still invalid. After that the set is empty. It is None before the first sync.
         self._protected_uids: set[str] | None = None
 
     def schedule_sync(self) -> None:
@@ -244,7 +246,6 @@ class StaticPodManager:
                 # new connections to it. The control plane sends no such confirmation when a static pod's file
                 # is removed, so `skip_drain` skips that wait.
                 await self._registry.tell(worker, events.PodDeleted(grace_period_ns, skip_drain=True))
-        # A worker's `title` is its pod's "namespace/name".
         titles = {worker.title for worker in workers}
         for uid, pod in wanted.items():
             # An old pod of the same name has to end first. Its removal triggers another sync.

@@ -1,10 +1,10 @@
 """Pauses the containers that use a volume for a moment, so that a copy of the volume is consistent.
 
 It uses the cgroup freezer (`volumes/freezer.py`), through each container's *freezer file*: `freezer.state` in
-cgroup v1, or `cgroup.freeze` in v2. A container without a usable freezer gets SIGSTOP instead, which its
-programs can notice. Its processes are then found by their *tag*, a number that identifies the container.
-Orchestra stores the tag as the value of the resource limit RLIMIT_LOCKS, because Linux does not enforce that
-limit, and every child process inherits it.
+cgroup v1, or `cgroup.freeze` in v2. If that file is missing or not writable, the container gets SIGSTOP
+instead, which its programs can notice. Its processes are then found by their *tag*, a number that identifies
+the container. Orchestra stores the tag as the value of the resource limit RLIMIT_LOCKS, because Linux does
+not enforce that limit, and every child process inherits it.
 
 The *copier*, the process that copies the volume, calls `paused`, which runs this module as a separate helper
 process. So the containers are resumed even if the copier dies or hangs on the network. The helper prints a
@@ -31,6 +31,7 @@ from orchestra_agent.volumes import freezer
 # The longest pause.
 PAUSE_S_MAX: Final = 15.0
 # How long each attempt waits for all processes to stop. A process cannot stop while it waits for the disk.
+# After a failed attempt, the others are resumed briefly, so that they do not stay paused all that time.
 _ATTEMPT_TIMEOUTS_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
 
 
@@ -101,6 +102,7 @@ def _stop(tags: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
             if listed == previous:
                 return True
             continue
+        # The deadline applies only after at least one process has been sent SIGSTOP.
         if stopped and time.monotonic() > deadline:
             return False
         for pid in [pid for pid in running if _parent(pid) not in running]:
@@ -136,7 +138,7 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     freezer.thaw(Path(lock).read_text().splitlines())
     freezer_file_by_pid = {int(pid): freezer.freezer_file_of(int(pid)) for pid in pids}
     freezer_files = list(filter(None, freezer_file_by_pid.values()))
-    # The tags of the containers that have no usable freezer, for which `freezer_file_of` has returned "".
+    # The tags of the containers that have no writable freezer file, for which `freezer_file_of` returns "".
     tags = {tag for pid, tag in process_tags.tagged_processes() if freezer_file_by_pid.get(pid) == ""}
     # Errors are ignored, because it must be possible to copy a volume off a full disk.
     with contextlib.suppress(OSError):

@@ -6,7 +6,7 @@ one master (control plane server) that currently runs the controllers.
 The state is a set of `StateRecord`s: the usage of the ACME rate limits, the back-offs after failures, the
 unfinished orders, and for each host name the one namespace that may get certificates for it. The records are
 plain keys in the cluster's key-value store and not API objects, so deleting objects does not reset a rate
-limit. `acme_orders.py` and `issuer.py` each have a `RecordStore`.
+limit.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from orchestra.store.objects import ObjectStore
 log = get_logger("certificates")
 
 _PREFIX: Final = "/orchestra/certificates/"
-# The most keys in one read or one transaction. etcd allows 128 operations in a transaction.
+# The most keys in one read or one transaction. The store, like etcd, allows 128 operations in a transaction.
 _BATCH: Final = 100
 # The masters' clocks may differ by this much. A record from further in the future means that the clock was
 # set back.
@@ -93,7 +93,7 @@ class RecordStore(Mapping[str, StateRecord]):
             start = page.kvs[-1].key + b"\0" if page.more else None
 
     async def write(self, changes: RecordChanges) -> None:
-        """Applies the changes in memory before its first `await`, and returns once they are stored.
+        """Stores changes. They are visible in memory at once, even before the store has committed them.
 
         `changes` maps each key to its new record, or to None to delete it. This also deletes expired records:
         `record.keep` is the Unix time until which a record is needed. Raises: Unavailable, DeadlineExceeded.
@@ -101,7 +101,7 @@ class RecordStore(Mapping[str, StateRecord]):
         if not changes:
             return
         now = self.now()
-        outdated = [key for key, it in self._records.items() if it.keep < now]
+        outdated = [key for key, record in self._records.items() if record.keep < now]
         for key, record in (dict.fromkeys(outdated[:_BATCH]) | changes).items():
             self._unwritten[key] = None
             if record is None:

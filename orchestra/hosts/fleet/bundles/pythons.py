@@ -3,8 +3,10 @@
 `orchestra fleet`, the command that installs a cluster over SSH, sends the resulting archive to such hosts
 along with Orchestra. A `BundlePart` is such an archive, with the name of the folder to unpack it into.
 
-The parameter `platform` has the hosts' architecture and C library, and the version of Python to download.
-`workspace` provides a download cache, temporary paths (`new_path`), and messages to the user (`report`).
+The parameter `platform` has the hosts' architecture and C library, and the version of Python to download. As
+a string, it reads like "Python 3.13 on x86_64 with glibc 2.31". `workspace` provides temporary paths
+(`new_path`), messages to the user (`report`), and a download cache, which keeps at most `count_max` entries
+in each of its subfolders.
 """
 
 import asyncio
@@ -25,7 +27,7 @@ from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.releases import PARTS
 from orchestra.images.workspace import BuildWorkspace
 
-# The oldest version of Python that Orchestra runs on, and the version that is downloaded.
+# The oldest version of Python that Orchestra runs on, and the version that `builder.py` asks to download.
 OLDEST_PYTHON: Final = (3, 11)
 DOWNLOADED_PYTHON: Final = (3, 13)
 _CHANNEL: Final = "https://conda.anaconda.org/conda-forge"

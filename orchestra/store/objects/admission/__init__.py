@@ -41,7 +41,7 @@ from orchestra.store.objects.allocators.node_ports import NodePortAllocator
 def built_in_plugins(
     lookups: LookupCache, ports: NodePortAllocator, addresses: ClusterIpAllocator, suffix: Callable[[], str]
 ) -> tuple[Plugin[Any], ...]:
-    """Returns the plugins that run for every write of an API object.
+    """Returns the plugins that every store of API objects has. A plugin may apply to only some kinds.
 
     The master (the control plane's server) adds further plugins, such as those that check the caller's
     rights. They run after these, and ResourceQuotas are checked last.
@@ -79,6 +79,7 @@ def built_in_plugins(
 def controller_plugins() -> tuple[Plugin[Any], ...]:
     """Returns the plugins that add a taint or a finalizer which a controller later removes.
 
-    They must not be used where no controllers run, because nothing would then remove what they add.
+    They are separate from `built_in_plugins`, because a store without controllers must not use them: nothing
+    would remove what they add.
     """
     return NewNodeTaint(), StorageProtection()

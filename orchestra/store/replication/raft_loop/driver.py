@@ -185,8 +185,10 @@ class RaftDriver:
         )
         self._forwarder = ProposalForwarder(core, self._proposals, links.send, lambda: applier.applied_term)
         self._snapshot_receiver = SnapshotReceiver(directory, log_io)
-        # Hands the leadership to another member if this one's disk stalls, or the other has far less latency.
+        # Hands the leadership to another member if this one's disk stalls, or if the other member reaches a
+        # majority much faster.
         self.leader_transferrer = LeaderTransferrer(core, links, self.writer)
+        # Decides when applied log entries are dropped from memory.
         self._trimmer = LogTrimmer(applier.machine.applied_index, settings)
         self._ticker = Ticker(settings.tick_ms / 1000, self._wakeup.wake)
         # The received messages, and the calls on the core, that wait for the next iteration of the loop.
@@ -195,9 +197,11 @@ class RaftDriver:
         # The handler for each type of message that is not Raft's own. All others go to `core.step`.
         self._handlers: Mapping[type, Callable[[Any], None]] = {
             Propose: self._forwarder.handle_propose,
+            # An overloaded leader has refused the forwarded proposals with these sequence numbers.
             ProposeRefused: lambda refused: self._proposals.resend_soon(refused.sequences, self._loop.time()),
             LeaderRequest: events.on_leader_request,
-            # A peer sends Busy if it is too overloaded for heartbeats. The core then delays elections.
+            # A peer's thread sends Busy if that peer's event loop is too overloaded for heartbeats. The core
+            # treats it like a heartbeat, or like the reply to one.
             Busy: lambda busy: core.report_busy(busy.frm, busy.term),
             LeaderResponse: lambda message: requests.leader.handle_response(message.answer),
         }
@@ -280,6 +284,7 @@ class RaftDriver:
         self._wakeup.wake()
 
     def _handle_link_restored(self, peer: int) -> None:
+        # If this member is the leader, this sends the peer a heartbeat at once.
         self.core.report_reachable(peer)
         if peer == self.core.leader:
             self._forwarder.resend(older_than=self._loop.time())
@@ -329,6 +334,7 @@ class RaftDriver:
         self._ticker.set_enabled(not is_alone)
         if self._proposals.unsent_count:
             self._send_proposals()
+        # New linearizable reads need a read index (Raft's ReadIndex request) from the leader.
         if self._reads.needs_request:
             self._reads.send_request(core)
 
@@ -468,7 +474,8 @@ class RaftDriver:
         core = self.core
         if core.configuration.all_members == {core.node}:
             return None
-        # `progress()` has an item for each follower, and is empty unless this member is the leader.
+        # `progress()` has an item for each follower, whose `match` is the index of the last entry that the
+        # follower is known to have. It is empty unless this member is the leader.
         return min((each.match for each in core.progress()), default=core.applied)
 
     def _catch_up_state(self) -> tuple[int, int]:

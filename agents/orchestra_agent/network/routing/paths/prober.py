@@ -6,6 +6,7 @@ other node instead of a pod, and `path.address` is that node's InternalIP. `path
 through which the packets leave. The kinds of probes are:
 
 - AGENT_PING goes to the gateway along this node's routes, as pods' packets do.
+- KERNEL_PING goes the same way, but only the other node's kernel replies to it.
 - TUNNEL_PING goes to the gateway through the VXLAN tunnel, regardless of the routes.
 - NODE_ADDRESS_PING goes to the InternalIP, outside the pod network.
 - USE_TUNNEL asks the other node to route through the tunnel.
@@ -24,7 +25,7 @@ from orchestra_agent.network.routing.paths.health import PathSample
 from orchestra_agent.network.routing.paths.probes import PathProbe, ProbeKind
 from orchestra_agent.network.routing.peers import PeerPath
 
-# A sample consists of this many rounds of probes, with this pause after each.
+# The method `sample` sends this many rounds of probes, with this pause after each.
 _SAMPLE_ROUNDS: Final = 20
 _ROUND_SECONDS: Final = 0.06
 # A reply that takes longer than this counts as lost.
@@ -63,7 +64,7 @@ class SentProbe:
     # The number that the probe carries and its reply repeats.
     token: int
     is_answered: bool = False
-    # Whether the other node's kernel has replied, whether or not its agent has.
+    # Whether the other node's kernel has replied. If so, `checks.py` can use KERNEL_PING on this path.
     is_answered_by_kernel: bool = False
 
 
@@ -77,7 +78,7 @@ class PathProber:
     def __init__(self, first_token: int, on_tunnel_request: Callable[[PeerPath], None]) -> None:
         # None until the sockets are open. While it is None, probes are not sent and count as lost.
         self.transport: ProbeTransport | None = None
-        # Probes are numbered consecutively, from a random start.
+        # Probes are numbered consecutively. The caller picks `first_token` at random.
         self._last_token = first_token
         self._on_tunnel_request = on_tunnel_request
         # The probes whose replies are still accepted, by token.

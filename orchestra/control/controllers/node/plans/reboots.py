@@ -7,6 +7,7 @@ control plane servers. A pod is "healthy" if it is ready, has left the phase Pen
 A `Reboot` is a record in an annotation of the Node. `reboot.at(stage, now)` returns a copy that has entered
 another stage. Its main fields are:
 
+- `id`: identifies the reboot, also in the agent's report of a failure.
 - `since`: when its current stage began.
 - `message`: what it waits for, or why it ended.
 - `force`: whether it may evict pods that have no controller.
@@ -17,7 +18,7 @@ A reboot passes through these stages, of which Draining, Rebooting and Returning
 
 - Waiting: requested, but another reboot or an obstacle delays it.
 - Draining: the node is cordoned, and its pods are evicted.
-- Rebooting: the agent is commanded to reboot the machine, until the node is ready with a new boot id.
+- Rebooting: the agent is told to reboot the machine. This ends once the node is ready with a new boot id.
 - Returning: the node is uncordoned, and the plan waits until as many pods and masters run as before.
 - Done, Failed or Cancelled. A failed reboot blocks all others until a user repeats or cancels it.
 """
@@ -163,7 +164,7 @@ def _ready_daemons(cluster: RebootObserved, node: core.Node) -> set[str]:
 
 
 def _begin(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
-    """Starts the drain, and records the numbers of ready pods and masters that have to return afterwards."""
+    """Starts the drain, and records the numbers of healthy pods and of masters that have to return."""
     # Of a DaemonSet, only this node's pod counts.
     ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
     for pod in _pods_to_drain(cluster, node):
@@ -238,15 +239,15 @@ def choose_evictions(
 ) -> tuple[list[core.Pod], list[str]]:
     """Returns the pods to evict now, and the reasons why others have to wait.
 
-    At most one healthy pod of each workload is chosen, so that the workload's ready pods are counted again
-    before its next eviction. The node autoscaler drains nodes with this function too.
+    At most one healthy pod of each workload is chosen, so that the workload's healthy pods are counted again
+    before its next eviction.
     """
     # A workload's healthy pods share one key, the workload's uid. Any other pod has its own uid as the key.
     chosen: dict[str, core.Pod] = {}
     wait_reasons = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
         workload = workload_of(_controller_uid(pod))
-        # A workload's last ready pod has to wait while another of its pods is starting or yet to be created.
+        # A workload's last healthy pod must wait while another of its pods is starting or yet to be created.
         why = workload.why_not_to_evict(pod) if workload else ""
         if why:
             wait_reasons.append(f"pod {name_of(pod)} has to wait: {why}")
