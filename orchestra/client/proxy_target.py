@@ -2,7 +2,8 @@
 
 A proxy request is an HTTP request to a pod or a Service through the API server, as with Kubernetes' `proxy`
 subresource. `proxy.py` and the command line's `port-forward` call this module. Orchestra can scale an idle
-workload to zero (it "sleeps"). `client.use_service` scales it up again, and waits for a ready pod.
+workload to zero (it "sleeps"). Entering the context manager `client.use_service` scales it up again, and
+waits for a ready pod.
 """
 
 import random

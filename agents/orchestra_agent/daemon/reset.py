@@ -36,6 +36,7 @@ _FOLDERS: Final = (
     "manifests",
     # The files of the Ingress and Gateway proxy.
     "proxy",
+    # The mount point of the spawner's tmpfs, which has files such as the pods' ServiceAccount tokens.
     "spawner",
     # An overlayfs layer for containers, with an empty /proc, /etc/hosts and so on for images that lack them.
     "mount-points",
@@ -60,18 +61,20 @@ _FILES: Final = (
 
 
 def _own_mounts(data_dir: Path) -> list[str]:
-    """Returns the mount points in the data directory, except a disk for persistent volumes."""
+    """Returns the mount points in the data directory, except those in the folder of persistent volumes."""
     top = data_dir.resolve()
     return [point for point in mounts_below(top) if not Path(point).is_relative_to(top / VOLUMES_FOLDER)]
 
 
 def plan_reset(data_dir: Path) -> list[str]:
     """Returns a description of each step of a reset, for users. It is empty if nothing is left."""
+    # Gives access to the spawner's socket, and to the files with the node's tag.
     files = SpawnerFiles(data_dir)
     steps = []
     # The node's tag is a random number that identifies its containers' processes and its network devices. It
     # is stored in two files, so that a damaged one can be repaired.
     if files.tag.exists() or files.tag_copy.exists():
+        # `leftovers` finds the running processes that have this tag.
         container_pids = process_tags.leftovers(files.node_tag())
         if container_pids:
             steps.append(f"kill {len(container_pids)} processes of its pods")

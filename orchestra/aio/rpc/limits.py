@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 # The largest request. A stored object may have 1.5 MiB, but a batch of pod statuses from an agent, or a large
 # server-side apply, needs more.
 REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024
-# The largest response, such as a page of a list or a batch of watch events. Pages are kept much smaller.
+# The largest response, such as a page of a list or a batch of watch events.
 RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 # The largest response that gRPC libraries accept by default.
 GRPC_DEFAULT_RESPONSE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -77,14 +77,16 @@ class Keepalive(NamedTuple):
 
 # For both sides of a session. It detects within 3 s a machine that has died or was cut off.
 SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# For the agent's side. `connect_ms` is long because the agent applies its own, variable connect timeout.
+# For the agent's side. The agent puts its own timeout around each attempt to connect, so `connect_ms` is only
+# an upper bound.
 AGENT_KEEPALIVE: Final = SESSION_KEEPALIVE._replace(connect_ms=60_000)
 # For sessions in the largest clusters, and for connections that relay them. It detects a dead peer in 10 s.
 LARGE_CLUSTER_KEEPALIVE: Final = Keepalive(interval_ms=4000, timeout_ms=5000, without_calls=True)
 # For connections between masters.
 PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
-# For users' clients that know only one master. They ping only while a call, such as a watch or a log stream,
-# is open. The timeout is long, because there is nothing to fail over to, and a busy machine may answer late.
+# For the client's side of a user's connection, if the client knows only one master. It pings only while a
+# call, such as a watch or a log stream, is open. The timeout is long, because there is nothing to fail over
+# to, and a busy machine may answer late.
 CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without_calls=False)
 # For the server's side of an HTTP/2 connection that is not gRPC. A dead peer need not be detected quickly
 # there, and curl can take long to answer a ping.
@@ -92,8 +94,8 @@ WEB_KEEPALIVE: Final = Keepalive(30_000, 60_000, without_calls=True, allows_paus
 # For the server's side of a user's gRPC connection. It survives a client process that is busy or suspended,
 # and a network outage of 20 s. A machine that has died is detected within 40 s.
 USER_KEEPALIVE: Final = Keepalive(5000, 35_000, without_calls=True, allows_pauses=True)
-# For users' clients that know several masters. A call must have enough time left for a retry at another
-# master.
+# Replaces CLIENT_KEEPALIVE if the client knows several masters. The times are short, so that a call has
+# enough time left for a retry at another master.
 FAILOVER_KEEPALIVE: Final = Keepalive(interval_ms=2000, timeout_ms=1500, without_calls=False)
 
 # An ALPN protocol name that agents and masters offer in addition to h2, to tell their connections from those

@@ -58,7 +58,7 @@ class OutputFormat(NamedTuple):
         if self.name == "name":
             # Each line is like `deployment.apps/web`.
             return "".join(object_name(obj) + "\n" for obj in objects)
-        # Imported here because tables do not need it.
+        # Imported here, so that printing a table or names does not load these modules.
         from orchestra.cli.printing.columns import CustomColumns
         from orchestra.cli.printing.structured import as_list_manifest, json_text, manifest
         from orchestra.objects.syntax.jsonpath import Template
@@ -76,6 +76,7 @@ class OutputFormat(NamedTuple):
         if self.name == "go-template":
             from orchestra.cli.printing.go_template.template import GoTemplate
 
+            # `fill` renders a template with the data.
             return GoTemplate(self.argument).fill(data)
         template = Template(self.argument)
         if self.name == "jsonpath-as-json":

@@ -52,6 +52,7 @@ async def _plan_moves(
     # Orchestra can drain and reboot nodes itself, which moves pods too.
     if node := rebooting_node(nodes):
         raise OrchestraError(f'node "{node}" is being rebooted: rebalance after that')
+    # Unless --namespace is on the command line, use all namespaces ("") and not the kubeconfig's default.
     namespace = session.namespace if "namespace" in session.given_flags else ""
     owners = [each for kind in OWNER_KINDS for each in (await client.list(kind, namespace)).items]
     owners = [each for each in owners if each.metadata.uid not in skipped_owner_uids]
@@ -62,12 +63,12 @@ async def _plan_moves(
     with suppress(BadRequest, Forbidden):
         policies = (await client.list(NETWORK_POLICY, namespace)).items
     pods = (await client.list(POD, "")).items
-    # Namespaces are listed only if a namespaceSelector needs their labels, since the user may lack the right.
+    # List namespaces only if a namespaceSelector needs their labels, since RBAC may forbid the user that.
     needs_labels = any(
         term.HasField("namespaceSelector") for pod in pods for term in affinity_terms(pod.spec)
     )
     namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
-    # `plan_moves` also yields None now and then, to let a caller run other tasks. That is not needed here.
+    # Drop the None items, which `plan_moves` yields only so that a caller can pause the computation.
     return filter(None, plan_moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 

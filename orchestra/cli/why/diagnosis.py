@@ -2,9 +2,10 @@
 
 `why` explains why an object is not healthy, and `doctor` looks for problems in a whole cluster. The control
 plane's elected server (the leader) explains an object as a tree of "steps", such as Ingress, Service, pod and
-container. Each step has a reference to its object (`ref`), a state, a text, events and advice. Its `depth` in
-the tree is 0 for the explained object. The steps contain no logs: this module requests those separately, with
-the user's permissions. A `Session` holds the options and the API client of the running command.
+container. Each step has a state, a text, events, advice, and a reference to its object (`ref`), which for a
+container is the pod. Its `depth` in the tree is 0 for the explained object. The steps contain no logs: this
+module requests those separately, with the user's permissions. A `Session` holds the options and the API
+client of the running command.
 """
 
 import asyncio
@@ -102,7 +103,8 @@ def diagnosis_lines(diagnosis: Diagnosis, namespace: str, flags: Sequence[str]) 
     each suggested command.
     """
     lines = []
-    # The namespace of the last step at each depth.
+    # `namespace`, followed by that of each ancestor of a step. A step shows its own only if it differs from
+    # the last of these.
     namespaces = [namespace]
     for step, log in zip(diagnosis.steps, diagnosis.logs, strict=True):
         ref = step.ref

@@ -1,8 +1,8 @@
 """Finds the URLs at which HTTPRoutes lead to Services, so that the dashboard's overview page can show them.
 
 This module reads only the Gateway API objects and their status, so it works with any Gateway controller.
-These are custom resources, and so are handled as JSON data, which `content_of` returns. `publisher.py`
-runs `GatewayRoutes` while someone has the overview open.
+These are custom resources, so the code reads them as JSON data: `content_of(obj)` returns an object in that
+form. `publisher.py` runs `GatewayRoutes` while someone has the overview open.
 """
 
 import asyncio
@@ -106,8 +106,8 @@ class GatewayRoutes:
 
     async def run(self) -> None:
         """Watches Gateways and HTTPRoutes until it is cancelled."""
-        # This calls `_follow` with an informer for each kind whose CustomResourceDefinition exists, and
-        # starts over whenever one of those definitions changes. "routes" is only the asyncio task's name.
+        # This calls `_follow` with the informers ("caches") by kind, for the kinds whose CRD is installed. It
+        # restarts `_follow` whenever one of those CRDs changes. "routes" is only the asyncio task's name.
         await run_with_caches(self._objects, (GATEWAY, HTTP_ROUTE), "routes", self._follow)
 
     async def _follow(self, caches: Mapping[str, Informer]) -> None:

@@ -54,6 +54,7 @@ def local_ingresses(
         meta = service.metadata
         in_default = meta.namespace == "default"
         host = f"{meta.name}.localhost" if in_default else f"{meta.name}.{meta.namespace}.localhost"
+        # `web_ports` ranks the ports by name, number and appProtocol, and returns all with the best rank.
         likeliest_http_ports = web_ports([port for port in service.spec.ports if _may_speak_http(port)])
         has_route = any(
             route.host == host or (namespace, route.service) == (meta.namespace, meta.name)
@@ -78,8 +79,8 @@ def _may_speak_http(port: core.ServicePort) -> bool:
     """Guesses whether a Service's port serves HTTP, from its appProtocol, name, targetPort and number."""
     names = [each for each in (port.appProtocol, port.name, port.targetPort.strVal) if each]
     has_web_name = any(each.partition("-")[0] in ("http", "web", "ui") for each in names)
-    # `guessed_scheme` says "http" for almost any port with a nodePort, even one named "postgres". So for a
-    # port that has a name, its guess counts only if the number is 80 or 8080.
+    # `guessed_scheme` takes a nodePort as a sign of HTTP, even if the port is named "postgres". So for a port
+    # that has a name, its guess counts only if the number is 80 or 8080.
     return has_web_name or (guessed_scheme(port) == "http" and (not names or port.port in (80, 8080)))
 
 
@@ -160,7 +161,7 @@ class LocalhostIngresses:
         from orchestra.client.waiting.routes import wait_for_route
 
         try:
-            # Use HTTPS only if HTTP redirects to it. The route's certificate may never arrive, because a
+            # Use HTTPS only if HTTP redirects to it. The route's certificate may never be issued, because a
             # public CA usually cannot validate a host name that is served on a developer's machine.
             http_route = route._replace(has_tls=False)
             # This retries until the route answers, fails permanently, or times out. `outcome.status` is the

@@ -112,8 +112,8 @@ async def _confirm_is_new(settings: MasterSettings, planned: Bootstrap, keys: Ma
                     "and start it with --join and the string of `orchestra token create --role master`"
                 )
             elif causes.UNTRUSTED in answer.message and address not in untrusted:
-                # The error's text says that the other master's TLS certificate is not trusted. The masters of
-                # a new cluster trust each other by a certificate authority that each derives from --token.
+                # The other master's TLS certificate is not trusted. Each master of a new cluster derives the
+                # certificate authority from --token, so this suggests that the two have different tokens.
                 untrusted.add(address)
                 log.warning(
                     "a master has another secret: give all the same --token and names", address=address
@@ -139,7 +139,7 @@ def _check_hello(
         return
     name = settings.name
     advice = "start it with --join and the API address of another master in place of --initial-cluster"
-    # `answer.configuration` is its Raft configuration, whose opaque field `context` holds the member list.
+    # `answer.configuration` is that master's Raft configuration. Its `context` is the serialized member list.
     members = pb.Membership.FromString(answer.configuration.context).members
     own_entry = next((member for member in members if member.name == name), None)
     # `started` means that the member has run at least once, and so may have voted.

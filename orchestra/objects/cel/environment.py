@@ -53,7 +53,7 @@ class Program:
         slots = [
             _read_variable(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()
         ]
-        # `budget.patterns` caches the compiled regular expressions, so that compiling each counts only once.
+        # `budget.patterns` caches compiled regular expressions, so that a reuse is not charged as compiling.
         run = EvalRun(slots + [None] * self._local_slot_count, cost_limit, work_limit, budget.patterns)
         try:
             return self._function(run)
@@ -69,6 +69,7 @@ class Program:
             budget.cost_left -= cost_limit - max(run.cost_left, -1)
             budget.work_left -= work_limit - max(run.work_left, -1)
             if budget.cost_left < 0 or budget.work_left < 0:
+                # Also if only the work has run out, so that callers need to check only `cost_left`.
                 budget.cost_left = -1
                 raise OutOfBudget from None
 
@@ -102,7 +103,7 @@ class Environment:
             if issues := checker.check(tree, self.variables) or list(literals.literal_issues(tree)):
                 raise compile_error_at(expression, issues)
             cost = estimator.estimate(tree, self.variables.get("self"))
-            # The planner turns the syntax tree into the Python function that evaluates it, `plan.run`.
+            # The planner builds `plan.run`, the Python function that evaluates the syntax tree.
             plan = planner.plan(tree, self.variables)
         except RecursionError:
             raise CompileError("expression is too complex: it or its schema is nested too deeply") from None

@@ -33,7 +33,7 @@ from orchestra.pb import meta
 _UNESCAPED_BYTES: Final = bytes(each for each in range(0x20, 0x7F) if each not in b'"\\')
 # The markers for times count from this time in the year 9000, which real objects do not have.
 _MARKED_SECONDS: Final = 221_845_392_000
-# The size limit of each cache that `_json_cache_of` returns.
+# The size limit of each cache that `_json_cache_of` returns: 256 KiB.
 _CACHE_BYTES_MAX: Final = 256 << 10
 # Protobuf's wire types, which are the lowest three bits of a tag.
 _VARINT: Final = 0
@@ -154,6 +154,7 @@ def _with_markers(
         if field is None or not content:
             pass
         elif field.is_map and not is_entry:
+            # The map's own `field` also describes the entry's value. The key (field 1) is left as it is.
             content = _with_markers({2: field}.get, data, start, at, holes, is_entry=True)
         elif field.schema is not None:
             content = _with_markers(field.schema.direct.get, data, start, at, holes)
@@ -168,15 +169,15 @@ def _with_markers(
 def _marker(shape: Shape, value: bytes, number: int) -> bytes | None:
     """Returns the encoded marker for hole `number`, or None if the value must be equal in every message."""
     # These two characters are in Unicode's private use area.
-    name = f"\ue000{number}\ue001".encode()
+    marker_text = f"\ue000{number}\ue001".encode()
     match shape:
         case Shape.STRING if not value.translate(None, _UNESCAPED_BYTES):
-            return name
+            return marker_text
         case Shape.TIME:
             return meta.Time(seconds=_MARKED_SECONDS + number).SerializeToString()
         case Shape.RAW:
             # Every RAW value is encoded like a FieldsV1: as a message whose only field holds JSON text.
-            return meta.FieldsV1(Raw=b'"%b"' % name).SerializeToString()
+            return meta.FieldsV1(Raw=b'"%b"' % marker_text).SerializeToString()
     return None
 
 

@@ -9,7 +9,7 @@ A container has three sets of resources, which differ only while a resize is pen
 - applied: the resources that are in force in its cgroup.
 
 A `PodState` is the node's record of one pod. It has a `ContainerState` for each container, which holds the
-allocated and applied resources. `ContainerState.plan.name` is the container's name.
+allocated and applied resources. Its `plan` has settings from the container's spec, such as the name.
 
 Source: Kubernetes' KEP 1287 (in-place update of pod resources) and pkg/kubelet/allocation.
 """
@@ -105,7 +105,7 @@ def is_resize_requested(state: PodState, pod: core.Pod) -> bool:
 
 def is_in_progress(state: PodState) -> bool:
     """Whether allocated resources have yet to be applied to the cgroup of a container or of the pod."""
-    # `pod_limits` records the limits of the pod's cgroup, but only during a resize.
+    # `pod_limits` is set from the start of a resize until the pod's cgroup has its final limits.
     is_pod_cgroup_resizing = state.pod_limits is not None
     return is_pod_cgroup_resizing or any(
         container_state.applied != container_state.allocated for container_state in state.containers
@@ -191,8 +191,8 @@ def looser_limits(before: ResourceLimits, after: ResourceLimits) -> ResourceLimi
 def containers_to_resize(state: PodState, pod: core.Pod) -> tuple[list[ContainerState], list[ContainerState]]:
     """Returns the running containers that can be resized in place, and those that need a restart for it.
 
-    The first list begins with the containers whose memory limit decreases. That makes room for the others.
-    It is also the only step that the kernel can refuse, if a container uses more than its new limit.
+    The first list begins with the containers whose memory limit decreases, which makes room for the others.
+    A decrease is also the only change that the kernel can refuse: the usage may be above the new limit.
     """
     in_place = []
     restarting = []

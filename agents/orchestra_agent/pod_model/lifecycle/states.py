@@ -5,8 +5,8 @@ and the network. Those are written by the pod's worker (`pods/worker.py`), the a
 stops the pod's containers. The rest of the node agent only reads the state.
 
 `checkpoint.py` saves the attributes as JSON under their names, so that a restarted agent can continue. If you
-rename one, map it to its old name in `_KEY_BY_ATTRIBUTE` there. The enums' class names and values are saved
-too, and must not change.
+rename one, add it with its old name to `_KEY_BY_ATTRIBUTE` in that module, so that older checkpoints still
+load. The enums' class names and values are saved too, and must not change.
 
 A run is one start of a container: the first is number 1, and each restart is the next. A `plan` is the
 immutable settings of a pod or container, taken from the pod's spec with the defaults applied.
@@ -26,7 +26,7 @@ class Stage(Enum):
 
     OPENING = "opening"  # its volumes and its sandbox are being prepared
     RUNNING = "running"
-    DRAINING = "draining"  # it was deleted, but is not stopped until all nodes have removed it from Services
+    DRAINING = "draining"  # it was deleted, but keeps running while all nodes remove it from Services
     STOPPING = "stopping"  # its containers are being stopped
     RESTARTING = "restarting"  # all containers are killed and restart, by a RestartAllContainers rule
     CLOSING = "closing"  # all containers have exited, and its sandbox is being removed
@@ -105,7 +105,8 @@ class ContainerState:
         self.run = 0
         # When the newest run's program started, by the wall clock, for the status. 0 until it has started.
         self.started_ns = 0
-        # When the newest run's program started or, until it has, when its start was requested.
+        # When the newest run's program started or, until it has, when its start was requested. The probes'
+        # initialDelaySeconds count from here, and so does the running time that resets the restart back-off.
         self.run_began_ns = 0
         # The delay of the next restart. It is 0 before the first restart, which is immediate.
         self.backoff_ns = 0

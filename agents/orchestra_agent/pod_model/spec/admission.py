@@ -3,8 +3,8 @@
 The pod's worker (`pods/worker.py`) calls this before it starts the pod, and rejects the pod if a check fails.
 
 Nodes differ in what they support. The node agent may run as root or as an unprivileged ("ordinary") user, and
-its containers may get Linux namespaces or be plain processes. On a node without a pod network, all pods use
-the host's network, even if they do not set `hostNetwork`.
+its containers may get Linux namespaces or be plain processes. A node "has no pod network" if it cannot give
+pods network namespaces. All its pods then use the host's network, even if they do not set `hostNetwork`.
 """
 
 from orchestra.objects.pods.isolation import (
@@ -62,9 +62,9 @@ def unsupported_pod_failure(
     # A pod asks for a user namespace with `hostUsers: false`.
     if unsupported.user_namespaces and has_user_namespace(pod.spec):
         return "NodeIsolation", f"cannot make {USER_NAMESPACE_REQUIREMENT}: {unsupported.user_namespaces}"
-    # `missing` names a feature that the pod needs and this node lacks, such as "privileged" or
-    # "runAsUser 1000".
     unprivileged_uid = str(agent_uid) if agent_uid else ""
+    # `missing` names a feature that the pod needs and this node lacks, such as "privileged" or
+    # "runAsUser 1000". The numbers are passed as strings because the scheduler takes them from node labels.
     missing = first_unmet_requirement(runtime_requirements(pod), isolation, unprivileged_uid, str(id_count))
     if missing:
         why = "has no namespaces" if isolation == "host" else "runs as an ordinary user"

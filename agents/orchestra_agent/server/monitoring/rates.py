@@ -23,7 +23,10 @@ class UsageSnapshot:
 
 
 def rates(before: UsageSnapshot, after: UsageSnapshot) -> list[metrics.PodUsage]:
-    """Returns each pod's usage between two snapshots. CPU time that is missing from `before` counts as 0."""
+    """Returns each pod's usage between two snapshots.
+
+    For a pod or container that is not in `before`, all of its CPU time counts as spent in between.
+    """
     elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
     pods: dict[str, metrics.PodUsage] = {}
 

@@ -147,8 +147,8 @@ class StreamServer:
             from orchestra_agent.server.streams import image_commands
 
             context = self._context()
-            # An agent that was started with --images=ignore runs each container's command from the node's own
-            # files, and refuses to pull images. `pull_refusal` is the error message, or "" to allow pulls.
+            # With --images=ignore, the agent runs containers on the node's own files, and refuses to pull
+            # images. `why_no_images` is then the error message for a pull. "" allows pulls.
             pull_refusal = context.why_no_images if context.settings.ignores_images else ""
             await image_commands.run_command(call, message.open_stream.images, self._images, pull_refusal)
             return
@@ -167,7 +167,7 @@ class StreamServer:
         elif request.HasField("port"):
             from orchestra_agent.server.streams.port_forward import connect_node_port, connect_port
 
-            # If `node` is set, the port is one of the node itself and not of a pod.
+            # `port.node` is this node's name for a port of the node itself, and "" for a port of a pod.
             if request.port.node:
                 await connect_node_port(call, self._context().node.address, request.port.port)
             else:

@@ -218,7 +218,7 @@ class Trailers:
     def __init__(self, fields: Sequence[Field], *, first: bool = False) -> None:
         """Parses trailers.
 
-        `first` means gRPC's Trailers-Only response: this is the first block, and so it also has `:status`.
+        Set `first` if the trailers are the response's only block (gRPC's Trailers-Only), and have `:status`.
         Raises: StreamFailure.
         """
         if first:

@@ -7,8 +7,9 @@ changes, and simulates them to see whether they help.
 The "subject" is the pod or workload that the user asks about. `subject.source` is its API object,
 `subject.placed` are its pods that have a node, and `subject.outdated` are its pods of an old revision.
 
-The "model" is a simulated copy of the cluster, and `model.view.nodes` has the scheduler's state of each node.
-A "shape" has the fields of a pod that affect scheduling. `Usages` maps a pod's uid to its cpu and memory use.
+The "model" is a simulated copy of the cluster. It is built from `model.snapshot`, the objects of the real
+cluster, and `model.view.nodes` has the scheduler's state of each node. A "shape" has the fields of a pod that
+affect scheduling. `Usages` maps a pod's uid to its cpu and memory use.
 """
 
 import shlex
@@ -42,7 +43,7 @@ from orchestra.pb import core
 # tolerate them. `_is_system_key` makes two exceptions.
 _SYSTEM_PREFIXES: Final = ("kubernetes.io/", "k8s.io/", "orchestra.dev/")
 # The advice never drops a pod's requirement on these node labels, since its image may not run on other nodes.
-_PLATFORM: Final = ("kubernetes.io/arch", "kubernetes.io/os")
+_PLATFORM_LABELS: Final = ("kubernetes.io/arch", "kubernetes.io/os")
 # The advice never lowers another pod's request below this many times its measured usage.
 _HEADROOM: Final = 2
 
@@ -60,6 +61,7 @@ class ChangeImpact(IntEnum):
     WIDE = 4
     # It takes manual work, or is a guess.
     LARGE = 6
+    # `search.py` proposes these two changes itself: more nodes, and fewer replicas.
     ADD_NODES = 9
     SCALE_DOWN = 12
 
@@ -108,7 +110,7 @@ def commands_of(
             manual_note = f"in the manifest of {target_of(subject.source)}, which has to be created again"
     # Omit `-n NAMESPACE` for the default namespace.
     lines = [words[:-2] if tuple(words[-2:]) == ("-n", namespace) else words for words in lines]
-    # `subject.flags` are the flags with which the user has chosen the cluster.
+    # `subject.flags` are the user's flags that select the cluster, such as --context.
     return [shlex.join(["orchestra", *words, *subject.flags]) for words in lines], manual_note
 
 
@@ -118,6 +120,7 @@ def changes_for_blocker(reason: RejectionReason) -> Iterator[ProposedChange]:
         text = "remove the scheduling gates, if what they wait for is done"
         yield ProposedChange(text, ChangeImpact.SETTING, edit=lambda spec: spec.ClearField("schedulingGates"))
     elif reason.kind == "scheduler":
+        # The pod's schedulerName names another scheduler than Orchestra's.
         text = f"set schedulerName to {SCHEDULER_NAME}"
         yield ProposedChange(
             text, ChangeImpact.SETTING, edit=lambda spec: setattr(spec, "schedulerName", SCHEDULER_NAME)
@@ -144,7 +147,7 @@ class ChangeProposer:
     def changes(self, reason: RejectionReason, node: str) -> Iterator[ProposedChange]:
         """Yields the changes that might remove one reason for which `node` rejects the pod.
 
-        It never proposes to lower the requests of the pod itself.
+        Lowering the requests of the pod itself is left to `search.py`.
         """
         match reason.kind:
             case "cordon":
@@ -193,12 +196,12 @@ class ChangeProposer:
                 [self._model.display_name(self._pod.metadata.namespace, uid) for uid in uids]
             )
 
-            def end(model: SimulatedCluster) -> None:
+            def remove_pods(model: SimulatedCluster) -> None:
                 for uid in uids:
                     model.set_pod(uid, pod=None)
 
             yield ProposedChange(
-                f"wait for the end of {names} on {node}", ChangeImpact.WAIT, edit_cluster=end
+                f"wait for the end of {names} on {node}", ChangeImpact.WAIT, edit_cluster=remove_pods
             )
 
     def _label_changes(self, reason: RejectionReason, node: str) -> Iterator[ProposedChange]:
@@ -217,14 +220,14 @@ class ChangeProposer:
                 ("label", "node", node, f"{key}={value}", *flags),
                 edit_cluster=_node_change(node, lambda each: each.metadata.labels.update({key: value})),
             )
-        if key not in _PLATFORM:
+        if key not in _PLATFORM_LABELS:
             yield ProposedChange(
                 f"stop requiring {reason.key}", ChangeImpact.WIDE, edit=partial(_drop_requirement, wanted)
             )
 
     def _volume_changes(self, node: str) -> Iterator[ProposedChange]:
         """Yields a move of the pod's volume to the node, if exactly one of its volumes is elsewhere."""
-        # The claims and volumes of the simulated cluster, or None if there is no information about any.
+        # The cluster's claims and volumes, or None if there is no information about any.
         storage = self._model.snapshot.storage
         if storage is None:
             return
@@ -288,9 +291,9 @@ class ChangeProposer:
         # The name has the resized pod's namespace as a prefix if the unschedulable pod is in another one.
         name = self._model.display_name(self._pod.metadata.namespace, uid)
         duration = " until it is replaced" if metadata.ownerReferences else ""
-        # A LimitRange or a quota may refuse the new request. `use.verb_phrase` is a text such as "has used at
-        # most 90Mi".
+        # A LimitRange or a quota may refuse the new request.
         if not self._model.admission_refusal(resized):
+            # `use.verb_phrase` is a text such as "has used at most 90Mi".
             yield ProposedChange(
                 f"lower the {resource} request of the pod {name} on {node}, which {use.verb_phrase}, from "
                 f"{before} to {lower}{duration}",

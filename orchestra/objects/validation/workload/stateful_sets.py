@@ -1,9 +1,10 @@
 """Validates the spec of a StatefulSet whenever one is created or updated.
 
-`errors` collects the violations. Orchestra's command line shows each with the field path and the reason given
-here. REST clients, such as kubectl, must get the ones that Kubernetes reports, which sometimes differ.
-`errors.with_kubernetes_path(ours, theirs)` and `errors.with_kubernetes_reason(theirs)` return a wrapper of
-`errors` that makes this replacement for REST clients.
+`errors` collects the violations. Each has a field path, and a reason such as FieldValueInvalid (INVALID).
+Orchestra's command line shows them as given here. REST clients, such as kubectl, must get the path and the
+reason that Kubernetes reports, which sometimes differ. `errors.with_kubernetes_reason(theirs)` returns a
+wrapper of `errors` that replaces the reason for REST clients. `errors.with_kubernetes_path(ours, theirs)`
+does the same for the path `ours` and the paths below it.
 
 A check of a name's syntax, such as `names.dns_label`, returns an error message or None. `errors.one_of` also
 accepts "", unless it is called with `optional=False`. `errors.check_required` returns True for a valid value.

@@ -66,7 +66,7 @@ class SystemIoThread:
             except RuntimeError:
                 # The event loop is closed.
                 pass
-            # Otherwise these variables would keep the last operation's data alive while the thread waits.
+            # Release the operation's data now, since the next operation may not come for a long time.
             del work, operation, done, result, failure
 
 

@@ -1,8 +1,8 @@
 """Creates containers' PID namespaces for the spawner, the process that starts containers.
 
 PID 1 of such a namespace is either the container's own program, or a pause process, which only waits and so
-keeps the namespace alive. `child.run_pause` turns a forked child into a pause process. It executes a tiny
-binary that the module `pause` generates, or `sleep` if there is no such binary for this CPU architecture.
+keeps the namespace alive. A pause process runs a tiny binary that the module `pause` generates, or `sleep` if
+there is none for this CPU architecture. `child.run_pause` turns a forked child into a pause process.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ class PidNamespaces(Serializable):
             syscalls.setns(self.own, syscalls.CLONE_NEWPID)
 
     def new(self, tag: int = 0, users: UserNamespace | None = None) -> tuple[int, int]:
-        """Returns the pid of a new pause process, and a descriptor of its namespace. Raises: OSError.
+        """Returns the pid of a new pause process, and a descriptor of its PID namespace. Raises: OSError.
 
         `tag` is passed to `set_tag` unless it is 0. If `users` is given, that user namespace owns the new
         PID namespace.
@@ -107,8 +107,8 @@ class PidNamespaces(Serializable):
     def set_tag(pid: int, tag: int) -> None:
         """Tags a pause process, so that the node agent can find and kill it if it outlives the spawner.
 
-        A tag is a number that identifies a container. It is stored in the resource limit RLIMIT_LOCKS, which
-        the kernel ignores, and which child processes inherit.
+        A tag is a number that identifies a container. It is encoded in the soft and hard values of the
+        resource limit RLIMIT_LOCKS, which the kernel ignores, and which child processes inherit.
         """
         soft_and_hard_limit = process_tags.limits_of(tag)
         resource.prlimit(pid, process_tags.RLIMIT_LOCKS, soft_and_hard_limit)
@@ -118,6 +118,7 @@ class PidNamespaces(Serializable):
             if self.no_network >= 0:
                 stack.enter_context(_restoring_network_namespace())
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
+            # `fallback` runs in a forked child, and only if `self.program` is "".
             return pause.start(self.program, fallback=child.run_pause)
 
     def _start_in(self, users: UserNamespace) -> int:

@@ -5,8 +5,9 @@ They change only the `size` and the annotations of *drafts*, which are working c
 *new* ReplicaSet has the Deployment's current template, and all others are *old*. A ReplicaSet is *active* if
 its size is above 0. `wanted_replicas` returns an object's spec.replicas.
 
-When a ReplicaSet is scaled, it gets two annotations: DESIRED_REPLICAS is the Deployment's spec.replicas at
-that time, and MAX_REPLICAS is that plus maxSurge. `annotated_number` reads one, or returns None.
+When a ReplicaSet is scaled, `annotate_sizes` sets two annotations: DESIRED_REPLICAS is the Deployment's
+spec.replicas at that time, and MAX_REPLICAS is that plus maxSurge. `annotated_number` reads one of them, or
+returns None.
 
 Source: Kubernetes' pkg/controller/deployment (rolling.go, sync.go, util/deployment_util.go).
 """
@@ -133,6 +134,7 @@ def scale_down_old(deployment: apps.Deployment, old: Sequence[ReplicaSetDraft], 
     drafts = [*old, new]
     minimum = wanted_replicas(deployment) - max_unavailable(deployment)
     unavailable_new = max(0, new.size - new.available)
+    # The new ReplicaSet's unavailable pods do not count towards the minimum.
     removable_pods = sum(draft.size for draft in drafts) - minimum - unavailable_new
     ordered = sorted(active(old), key=lambda d: (ns_of(d.original.metadata.creationTimestamp), d.name))
     # First remove unavailable pods, which costs no availability.
