@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, Any]:
     """Returns the configuration as the data of its YAML file.
 
-    With `hides_secrets`, the result is for display: tokens, keys and certificates are replaced with
-    placeholders, and `server` and `namespace` are included even if they are "".
+    Empty values are left out. With `hides_secrets`, the result is for display: tokens, keys and certificates
+    are replaced with placeholders, and an empty `server` or `namespace` is kept.
     """
     contexts = {}
     for name, context in config.contexts.items():

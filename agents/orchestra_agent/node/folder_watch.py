@@ -43,6 +43,7 @@ class FolderWatch:
         self._loop.add_reader(self._fd, self._read)
 
     def _read(self) -> None:
+        # The events are discarded, because `changed` is not told what has changed.
         os.read(self._fd, _READ_BYTES)
         self._changed()
 

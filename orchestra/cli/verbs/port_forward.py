@@ -95,7 +95,7 @@ async def _port_forward(session: Session) -> int:
 async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitStack) -> None:
     """Wakes a Service's workload if it is asleep, and keeps it awake until `stack` is closed.
 
-    It waits up to HOLD_SECONDS for a pod to become ready. Raises: OrchestraError after that.
+    Raises: OrchestraError if no pod becomes ready within HOLD_SECONDS, the time limit for waking a workload.
     """
     name = service.metadata.name
     try:
@@ -110,7 +110,7 @@ async def _wake_service(session: Session, service: ApiObject, stack: AsyncExitSt
 
 
 async def _forward(session: Session, target: str, words: list[str]) -> int:
-    """Forwards the ports in `words` until the pod ends, and then raises OrchestraError."""
+    """Forwards ports until the pod ends, and then raises OrchestraError. Each word is [LOCAL:]REMOTE."""
     # If `target` names a workload or a Service, `pod` is one of its pods.
     pod, target_object = await pod_named(session, target)
     if pod.status.phase != "Running":

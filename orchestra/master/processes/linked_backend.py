@@ -45,8 +45,8 @@ _PARTIAL_FILES_MAX: Final = 64
 class LinkedTerm:
     """A term: one period in which this master is the leader, and so runs the scheduler and the controllers.
 
-    The parent wins the election, and this child does the leader's work. `guards` are the comparisons to add
-    to each transaction, so that the store rejects it after the term has ended.
+    It is not a Raft term. The parent wins the election, and this child does the leader's work. `guards` are
+    the comparisons to add to each transaction, so that the store rejects it after the term has ended.
     """
 
     def __init__(
@@ -95,7 +95,7 @@ class LinkedElection:
         """Returns whether the term from the last `won` is the first after a graceful stop of all masters.
 
         If so, the nodes were probably shut down too, so one that has not reconnected does not count as
-        crashed. The call resets nothing here: the result stays the same until the next `won`.
+        crashed. Despite the method's name, the result stays the same until the next `won`.
         """
         return self._is_after_planned_stop
 
@@ -189,7 +189,7 @@ class LinkedUploads(Uploads):
 
         Raises: RegistryApiError.
         """
-        # The parent keeps the upload locked until `return_upload`, or until this stream ends.
+        # `lend_upload` locks the upload. The lock is released by `return_upload`, or when this stream ends.
         lock_stream = self._link.open_stream("lend_upload", repository, id_)
         partial_file = None
         try:

@@ -1,12 +1,13 @@
 """Raft's elections: when a member becomes a candidate, and how it votes. `RaftCore` calls these functions.
 
 A member is one replica of the store, inside a master (a control plane server). A "node" here is a member's
-id, and `state.node` is this member's own. Time is counted in ticks. The election timeout is random, between
-`settings.election_ticks` and twice that, and `state.election_elapsed` counts up to it. A configuration is a
-membership of the group. During a change of members, its `all_voters` has both the old and the new voters.
-`state.vote` is whom this member has voted for, and `state.votes` are the answers to its own vote requests.
-`state.is_vote_unsaved` is true until this member's term and vote are on its disk. `state.outbox` has the
-messages to send, and a message's `frm` is its sender.
+id, and `state.node` is this member's own. NO_NODE is 0. Time is counted in ticks. The election timeout is
+random, between `settings.election_ticks` and twice that, and `state.election_elapsed` counts up to it.
+
+A configuration is a membership of the group. During a change of members, its `all_voters` has both the old
+and the new voters. `state.vote` is whom this member has voted for, and `state.votes` are the answers to its
+own vote requests. `state.is_vote_unsaved` is true until this member's term and vote are on its disk.
+`state.outbox` has the messages to send, and a message's `frm` is its sender.
 
 There are three additions to standard Raft. They affect only timing, not safety:
 
@@ -100,7 +101,8 @@ def announce_term(state: RaftState) -> None:
     restarts its election timer. Any message with the new term has that effect. This sends an unsolicited
     pre-vote rejection, because it grants no vote, and older Orchestra versions know that type of message.
     """
-    # The election timer is negative only if the write has lasted for a tick or more; see `tick_election`.
+    # Announce each term only once, and only if the write has lasted for a tick or more. `tick_election` has
+    # then made `election_elapsed` negative.
     if (
         state.role is not RaftRole.CANDIDATE
         or state.election_elapsed >= 0

@@ -1,9 +1,8 @@
 """Raft's log in memory, with the indexes up to which it is durable, committed and applied.
 
 This is etcd's `raftLog`. The other modules of this package use it as `RaftState.log`. It does no I/O: the
-"driver" that runs Raft gets the new entries in a batch of work called a Ready, and writes them to disk. A
-"mark" is a snapshot's metadata: its last index and term, and the configuration (set of members) there.
-Section numbers refer to the Raft paper.
+"driver" that runs Raft gets the new entries, and writes them to disk. A "mark" is a snapshot's metadata: its
+last index and term, and the configuration (set of members) there. Section numbers refer to the Raft paper.
 """
 
 from collections.abc import Sequence
@@ -160,7 +159,8 @@ class RaftLog:
         """Returns the index and term of the last entry up to `index` whose term is at most `term`.
 
         If another log has an entry of `term` at `index`, this is the last entry that both logs can have in
-        common (paper, end of §5.3). The returned term is 0 if that entry was compacted.
+        common (paper, end of §5.3). If the search reaches compacted entries, whose terms are not known, it
+        stops there and returns the term 0.
         """
         index = min(index, self.last_index)
         while index > self._compacted_index:
@@ -249,7 +249,7 @@ class RaftLog:
         self._persisting_index = 0
 
     def discard_unpersisted(self) -> None:
-        """Removes the entries that are not durable, even if they are marked as committed.
+        """Removes the entries that are not durable, even committed ones, after the disk had no room for them.
 
         This is safe only in a cluster of one member, where no other member has seen them.
         """

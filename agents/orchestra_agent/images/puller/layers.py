@@ -139,8 +139,8 @@ class LayerFetcher:
                     path.unlink()
                     if not offset and not peers:
                         raise FormatError(f"the layer {layer.blob.digest[:19]} is refused: {error}") from None
-                    # The bad bytes may have come from a peer, or from a partial file that a power cut has
-                    # damaged. So download the whole layer again, from the registry alone.
+                    # The bad bytes may have come from a peer, or from an earlier download whose file a power
+                    # cut has damaged. So download the whole layer again, from the registry alone.
                     peers = ()
                 except OSError as error:
                     if error.errno in (errno.ENOSPC, errno.EDQUOT):
@@ -204,8 +204,9 @@ async def _chunks(
 async def _from_peer(
     url: str, source: PullSource, blob: Descriptor, offset: int
 ) -> AsyncGenerator[bytes, None]:
-    # Use the TLS settings for the masters' registry, which have this node's client certificate. The peer's
-    # own certificate is not verified. That is safe because the blob's digest is checked.
+    # Peers serve only images of the masters' registry, so `source.endpoints` are the masters. Their TLS
+    # settings have this node's client certificate. The peer's own certificate is not verified, which is safe
+    # because the blob's digest is checked.
     tls = source.endpoints[0].tls if url.startswith("https:") else None
     # With `in_cluster`, requests use no HTTP proxy, have short timeouts, and ask for no bearer token. `scope`
     # below would be the scope of that token, so it is empty.

@@ -5,7 +5,8 @@ whose endpoints have another IP family than the node. If hostNetwork pods cannot
 `network/fallback` gives each Service a loopback address instead, and this proxy serves those too.
 
 Its input is the catalog, the node's copy of all Services and EndpointSlices. The catalog is *offline* if it
-was loaded from the node's disk, and the control plane has not confirmed it yet.
+was loaded from the node's disk, and the control plane has not confirmed it yet. Endpoints may have become
+ready meanwhile, so a port without a ready endpoint then uses the unready ones.
 
 A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* is a place with its endpoints.
 Orchestra can scale an idle workload to zero, and its Service is then *asleep*. Each place of a Service that
@@ -53,7 +54,7 @@ class NodePortProxy:
         self, node: str, address: str, rng: random.Random | None = None, catalog: ServiceCatalog | None = None
     ) -> None:
         self._node = node
-        # The node's zone, for topology hints. After changing it, call `serve_only` to recompute all routes.
+        # The node's zone, for topology hints. A change affects only the routes that are recomputed later.
         self.zone = ""
         self._rng = rng or random.Random()
         self.catalog = catalog or ServiceCatalog()
@@ -79,7 +80,7 @@ class NodePortProxy:
         # The unfinished tasks that `sync` has returned.
         self._answer_waits: set[asyncio.Task[None]] = set()
         # The endpoints that have refused a connection or timed out. They are chosen last until they recover.
-        self.unhealthy = UnhealthyEndpoints(self._endpoints, self._rng)
+        self.unhealthy = UnhealthyEndpoints(self._tcp_endpoints, self._rng)
         self._closed = False
         # Called with a Service, a port that cannot be bound, and the reason. Once the port has been bound, it
         # is called again with the reason "".
@@ -110,7 +111,7 @@ class NodePortProxy:
     def serve_only(self, serves: Callable[[core.Service], bool]) -> None:
         """Serves only the Services for which `serves` is true, from the next `sync` on.
 
-        The other Services are left to the nftables rules.
+        That `sync` recomputes the routes of all Services. Those not served are left to the nftables rules.
         """
         self._serves = serves
         self._changed_services.update(self.catalog.service_keys())
@@ -229,7 +230,7 @@ class NodePortProxy:
         balancers = (self._balancers.get(place) for place in self._ports_of.get(key, ()))
         return [each for each in balancers if each is not None and each.route.service == key]
 
-    def _endpoints(self) -> set[Address]:
+    def _tcp_endpoints(self) -> set[Address]:
         routes = (balancer.route for place, balancer in self._balancers.items() if place.protocol == "TCP")
         return {address for route in routes for address in route.addresses}
 
@@ -253,9 +254,9 @@ class NodePortProxy:
         """Returns the object that serves a newly bound UDP socket."""
         return DatagramPort(bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram)
 
-    def _hold_datagram(self, port: PortBalancer, size: int, send: Send) -> bool:
+    def _hold_datagram(self, balancer: PortBalancer, size: int, send: Send) -> bool:
         """Returns whether a datagram is held until a pod has started. `send` then forwards it."""
-        return self.sleeping.hold_datagram(port, size, send)
+        return self.sleeping.hold_datagram(balancer, size, send)
 
     def admit(self, connection: ProxiedConnection) -> bool:
         """Registers a new connection. Returns False if there are too many, or if the proxy is closed."""
@@ -278,7 +279,7 @@ class NodePortProxy:
 
     def in_flight(self) -> dict[ProxyPort, dict[Address, int]]:
         """Returns the number of open connections and UDP flows, by place and endpoint."""
-        return {port: dict(balancer.active) for port, balancer in self._balancers.items()}
+        return {place: dict(balancer.active) for place, balancer in self._balancers.items()}
 
     async def drain(self) -> None:
         """Stops accepting, and closes each connection once it is idle. Gives up after 2 s."""

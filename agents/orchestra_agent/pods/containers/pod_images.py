@@ -111,8 +111,8 @@ class PodImages:
             # The container's own image has the empty volume name.
             wanted[""] = (container.image, container.imagePullPolicy)
         if self._context.why_no_images:
-            # An image can be a pushed folder only if its name has no registry host. With the setting
-            # `ignores_images`, the node uses no images at all.
+            # This node can use only a pushed folder, and only as the container's own image. The name of a
+            # pushed folder has no registry host. With the setting `ignores_images`, not even that is used.
             may_be_pushed = (
                 container.image
                 and not self._context.settings.ignores_images
@@ -158,6 +158,7 @@ class PodImages:
                 if self._context.why_no_images and _may_run_without_image(container, error):
                     return ContainerImages()
                 container_state = self._state.container(container.name)
+                # `pull_backoff_ns` is the delay after the last failed pull, or 0 if there is no such failure.
                 has_failed_before = container_state is not None and container_state.pull_backoff_ns
                 if error.reason == PULL_ERROR and has_failed_before:
                     report.record_backoff()
@@ -172,7 +173,7 @@ class PodImages:
             report.record_success(fetched[volume])
         image_ids = tuple((volume, image.id) for volume, image in fetched.items())
         own_image = fetched.pop("", None)
-        # 0 means that the image does not decide the stop signal.
+        # The image's STOPSIGNAL, or 0 if it has no valid one or the container's spec overrides it.
         signal = stop_signal(container, own_image.config) if own_image is not None else 0
         self._send(events.ImagesReady(container.name, run, container.image, image_ids, signal))
         # `flatten` returns one directory in which all layers of an image are merged.
@@ -240,8 +241,9 @@ class PodImages:
 def _may_run_without_image(container: core.Container, error: ImageFailure) -> bool:
     """Whether a node without namespaces should start a container without the image that it failed to get.
 
-    - If the masters have answered that the image is not a pushed folder: yes.
-    - If the request to the masters failed (`masters_error`): only if the container has a command or args.
+    - After NotAPushedFolder without `masters_error` (the image is known not to be a pushed folder): yes.
+    - After NotAPushedFolder with `masters_error` (asking the masters has failed, so it may be one): only if
+      the container has a command or args.
     - After ErrImagePull (PULL_ERROR): no.
     - After any other error, such as ErrImageNeverPull or InvalidImageName: yes.
     """

@@ -20,8 +20,8 @@ code (`renew`). They differ if that fails, or if Orchestra's files are upgraded 
 is ever renamed, and the receiver fills in the keys that an older sender leaves out: the spawner in its module
 `defaults`, the agent in `runtime.local` and `runtime.client`. Classes named `...Options` list these keys.
 
-After that step every key is present. Read a key as `message["key"]` and never with `.get()`, because mypy
-accepts a misspelled key in `.get()`.
+Once the receiver has filled them in, every key is present. Read a key as `message["key"]` and never with
+`.get()`, because mypy accepts a misspelled key in `.get()`.
 
 The overloads of `SpawnerClient.call` pair each operation with its request and reply. In the spawner, the
 method `Spawner._do_<op>` handles it.
@@ -43,7 +43,7 @@ LimitValues = Mapping[LimitName, int]
 #   read_only         readOnly
 #   volume            the volume's directory
 #   follows_host      whether mountPropagation is HostToContainer
-#   kind              the type of the volume, such as "node" for a hostPath
+#   kind              the volume's type, such as "node" for a hostPath (see `filesystem/volume_mounts.py`)
 #   is_bidirectional  whether mountPropagation is Bidirectional
 #   is_recursive      whether `read_only` also applies to the mounts below `source`
 #   options           any of "nosuid", "nodev" and "noexec"
@@ -86,7 +86,8 @@ class SecuritySettings(TypedDict):
     of_image: bool
     # The name of an AppArmor profile that is loaded in the kernel, or "" for none.
     apparmor: str
-    # Whether a volume is mounted over the image's /etc/passwd or /etc/group.
+    # Whether a volume is mounted over the image's /etc/passwd or /etc/group. Users and groups are then looked
+    # up in the image's own files, not in the volume.
     hides_accounts: bool
     # Whether the capabilities are ambient, so that a user other than root has them too.
     is_ambient: bool
@@ -198,7 +199,7 @@ class StartOptions(TypedDict):
     tty: bool
     mounts: Sequence[MountRow]
     # The path /proc/PID of the agent's process. The spawner has its own mount namespace, and uses this path
-    # to open hostPath volumes as the agent sees them. It is "" unless the agent runs as the machine's root.
+    # to open hostPath volumes as the agent sees them. It is "" for a rootless agent.
     agent: str
     # A running container whose PID namespace this container joins (targetContainerName), or "".
     beside: str
@@ -213,7 +214,7 @@ class StartOptions(TypedDict):
     layers: Sequence[str]
     # With the base "programs", the paths of the node that the container sees.
     shown: Sequence[str]
-    # The paths that the image declares with VOLUME.
+    # The paths that the image declares with VOLUME. Each gets a directory with a copy of the image's files.
     image_volumes: Sequence[str]
     # None leaves the container with the agent's own user and privileges.
     security: SecuritySettings | None
@@ -295,11 +296,11 @@ class RememberRequest(PodRequest, RememberOptions):
 
 
 class DeathNoticeOptions(TypedDict):
-    """The keys of `bequeath` that have defaults. It sets the call that tells a master of an agent's death."""
+    """The keys of DeathNoticeRequest (below) that have defaults."""
 
-    # The master delays its answer to that call until a new agent connects, for at most this many seconds. If
-    # the call breaks meanwhile, the master knows that the machine has gone down too. With 0, the master
-    # answers at once, and a failed call is not retried.
+    # The master delays its answer to the spawner's call until a new agent connects, for at most this many
+    # seconds. If the call breaks meanwhile, the master knows that the machine has gone down too. With 0, the
+    # master answers at once, and a failed call is not retried.
     stays_s: float
     # Four strings: the master's TLS server name, and the paths of the CA bundle, the client certificate and
     # its key. Empty for a call without TLS.
@@ -476,7 +477,7 @@ class DeathNoticeReply(Reply, DeathNoticeReplyOptions):
 
 
 class VersionReply(Reply):
-    """The reply to `version`."""
+    """The reply to `version`, a request that has only the keys of Envelope."""
 
     # The checksum of the spawner's source files.
     build: str
@@ -521,7 +522,7 @@ class ListReplyOptions(TypedDict):
     propagates: bool
     # Why pods cannot have user namespaces, or "" if they can.
     why_no_users: str
-    # Why the node has no overlayfs, which makes root file systems read-only; "" if it has.
+    # Why the node has no overlayfs, or "" if it has. Without overlayfs, containers' roots are read-only.
     read_only: str
     # Whether a container's image may consist of several layers.
     stacks_layers: bool
@@ -571,7 +572,7 @@ class Header(TypedDict, total=False):
     event: Literal["exit", "command", ""]
     # Only in a reply: the `id` of the request.
     id: int | None
-    # The number of file descriptors that came with the frame. If there are none, it may be `[]` instead.
+    # The number of file descriptors that came with the frame. Without any, the key is missing or is `[]`.
     given: int
 
 

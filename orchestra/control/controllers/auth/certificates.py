@@ -117,6 +117,8 @@ class SigningReconciler:
         try:
             updated.status.certificate = await self._authority.sign(request)
         except (AlreadyExists, BadRequest, NotSupported, PreconditionFailed) as error:
+            # The authority has rejected the request. AlreadyExists, for example, means that its public key
+            # belongs to another user. Any other error propagates, so that signing is retried.
             csr.add_condition(updated, csr.FAILED, "SignerValidationFailure", error.message, now_ns)
         return updated
 
@@ -199,6 +201,7 @@ class RootCaReconciler:
         existing = self._config_maps.get(namespace, name)
         if existing is None:
             metadata = meta.ObjectMeta(name=name, namespace=namespace)
+            # NotFound means that the namespace has been deleted meanwhile.
             with contextlib.suppress(AlreadyExists, NotFound):
                 await self._objects.create(core.ConfigMap(metadata=metadata, data=data))
         elif dict(existing.data) != data and existing.immutable:

@@ -17,12 +17,12 @@ class ControllerSettings:
     lost at once, which points to a network problem rather than to failed machines.
     """
 
-    # How long a lost node keeps its pods before they are evicted. An agent needs less time than this to
-    # reconnect to another master.
+    # How long a lost node keeps its pods before they are evicted. If only the agent's master has failed, this
+    # is enough time for the agent to reconnect.
     node_eviction_grace_ms: int = 400
     # An agent that reaches no master for this long kills its pods with the annotation
-    # `orchestra.dev/at-most-one: "true"`, as most StatefulSet pods have. The controllers wait longer than
-    # this before they replace such a pod, so it never runs on two nodes. No Lease object is involved.
+    # `orchestra.dev/at-most-one: "true"`, which the StatefulSet controller adds to most of its pods. Such a
+    # pod is replaced only after a longer wait, so it never runs on two nodes. No Lease object is involved.
     node_lease_ms: int = LEASE_MS
     # How long agents have to connect after the master has started, or after a disruption has ended.
     startup_grace_ms: int = 10_000

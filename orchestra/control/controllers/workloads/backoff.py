@@ -3,8 +3,8 @@
 The ReplicaSet, ReplicationController and StatefulSet controllers each have a `PodBackoff`. It watches their
 pods and keeps a `BackoffState` for each workload (the *owner*), in memory only. The rules are in
 `plans/backoff.py`. A pod is *active* until it *ends*, that is, until it finishes or its deletion begins. It
-ends *early* if that happens soon after its creation, unless its node has stopped being Ready in between. The
-*cause* is a text that says why it ended. A replacement that has to wait is *held*.
+ends *early* if it is less than 10 s old then, unless its node became not ready after the pod was created.
+The *cause* is a text that says why it ended. A replacement that has to wait is *held*.
 
 The *leader* is the master (control plane server) that runs the controllers. A *standby* master is not the
 leader yet, but already runs the informers' handlers.
@@ -80,7 +80,7 @@ class PodBackoff:
         return state
 
     def set_held(self, owner: WorkloadObject, count: int) -> None:
-        """Sets how many replacement pods wait for the back-off to end. A scale-down can lower that number."""
+        """Sets how many replacement pods are held. After a scale-down, fewer replacements are needed."""
         state = self._states.get(owner.metadata.uid)
         if state is not None and state.held != count:
             self._states[owner.metadata.uid] = replace(state, held=count)

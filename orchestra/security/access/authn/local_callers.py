@@ -26,7 +26,7 @@ from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, SUPERUSERS, User
 
-_UNLIMITED: Final = [b"unlimited", b"unlimited"]
+_UNLIMITED_SOFT_AND_HARD: Final = [b"unlimited", b"unlimited"]
 # `_check_most_recent` blocks the event loop, so it reads at most this many file descriptors.
 _QUICK_CHECK_DESCRIPTORS_MAX: Final = 128
 # struct ucred: PID, UID and GID.
@@ -125,7 +125,7 @@ def _has_no_tag(pid: int) -> bool:
     A finite limit is taken for that default if its soft and hard values are equal, and are this master's too.
     """
     limits = _lock_limits(pid)
-    return limits == _UNLIMITED or (
+    return limits == _UNLIMITED_SOFT_AND_HARD or (
         bool(limits) and limits[0] == limits[1] and limits == _lock_limits("self")
     )
 
@@ -134,7 +134,7 @@ def _is_host_process(pid: int) -> bool:
     """Whether a process has no tag and is outside of any container."""
     if not _has_no_tag(pid):
         return False
-    # NSpid has a number for each nested PID namespace, so a process in a container has more than the master.
+    # NSpid lists a process's PID in each nested PID namespace. In a container, the list is longer than ours.
     return len(_proc_field(pid, "status", b"NSpid:")) <= len(_proc_field("self", "status", b"NSpid:"))
 
 

@@ -68,13 +68,14 @@ class _CustomWrite(WriteRequest[CustomObject]):
         return False
 
     async def run_pure_step(self, step: Callable[[], T]) -> T:
-        """Runs a step in a thread if the object is large, or if a large schema has yet to be compiled."""
+        """Runs `step`, in a thread if the object is large or a large schema has yet to be compiled."""
         return await run_in_thread_if_long(
             self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step
         )
 
     def set_defaults(self) -> None:
         obj = self.obj
+        # Clears the namespace if the kind is cluster-scoped.
         self._drop_misplaced_namespace()
         if self.is_verbatim:
             return
@@ -118,7 +119,8 @@ class _CustomWrite(WriteRequest[CustomObject]):
         """Commits the object in the storage version, and returns it as a read would.
 
         `kv` is the store's entry that is replaced, or None for a create. The `committer` runs the
-        transaction. A `WriteConflict` means that the attempt must be repeated.
+        transaction. `Written` wraps the object for the response, and a `WriteConflict` means that the attempt
+        must be repeated.
         """
         if self.is_verbatim or self.removes:
             return await committer.commit(self, kv)
@@ -213,6 +215,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
         else:
             if self.form.has_status:
                 wanted.content = rules.with_status_of(wanted.content, old.content)
+            # A different `schemaHash` must not count as a change. `_convert` sets the hash that is stored.
             wanted.schemaHash = old.schemaHash
             self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
         # Stores the new managedFields, which are encoded as bytes (a "pack"), in the metadata of `obj`. If

@@ -64,7 +64,7 @@ class HAProxyController:
         self._planner = ProxyPlanner()
         self._lock = asyncio.Lock()
         self._is_loaded = False
-        # The stamp, state and certificates that are in the folder.
+        # The stamp, state and certificates (by file path) that are in the folder.
         self._stamp = ""
         self._state: ProxyState | None = None
         self._pems: dict[str, Pem] = {}
@@ -221,8 +221,8 @@ class HAProxyController:
         try:
             await self._reload_if_stale()
         except ProxyError:
-            # While a worker is updated through the runtime API, its stamp is the word "changing". It stays
-            # so if that update is interrupted.
+            # Restore the old files if the worker still has the old stamp, or the word "changing". That word
+            # replaces the stamp during an update through the runtime API, and stays if that update fails.
             if state is not None and await self._runtime_api.stamp() in (stamp, "changing"):
                 await self._write(stamp, state, pems)
             raise
@@ -242,7 +242,10 @@ class HAProxyController:
 
 
 def command_line(program: Sequence[str], current: Path) -> list[str]:
-    """Returns the command line of a HAProxy in master-worker mode whose files are in the folder `current`."""
+    """Returns the command line of a HAProxy in master-worker mode.
+
+    `current` is the symbolic link to the folder that has the newest configuration files.
+    """
     master = f"{MASTER_SOCKET},mode,600"
     return [*program, "-W", "-db", "-C", str(current), "-S", master, "-f", CONFIGURATION]
 

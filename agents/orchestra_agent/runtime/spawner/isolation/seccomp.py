@@ -62,8 +62,9 @@ _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # syslog
     (34, {"x86_64": (103,), "i386": (103,), "aarch64": (116,), "arm": (103,)}),
 )  # fmt: skip
-# Further calls that containerd's profile refuses. They are refused only to containers that have an image.
-# (Unlike in Kubernetes, a container may have no image, and run a program that is installed on the node.)
+# Calls that containerd's profile refuses. This table applies, in addition to _REFUSED, only to containers
+# that have an image. (Unlike in Kubernetes, a container may have no image, and run a program that is
+# installed on the node.) A call that is in both tables is refused if either entry refuses it.
 _REFUSED_TO_IMAGES: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # pivot_root swapon swapoff kexec_load kexec_file_load migrate_pages move_pages, and unimplemented calls
     (-1, {
@@ -143,8 +144,8 @@ _NO_NAMESPACES = (
     + _REFUSED_CALL
     + _ALLOWED
 )
-# With a socket of this family, a container could reach the node and, if the node is a virtual machine, its
-# host. No network namespace confines it.
+# Sockets of this family connect a virtual machine with its hypervisor. No network namespace confines them, so
+# a container could use them to reach services outside of its own network.
 _AF_VSOCK = 40
 # Sockets of this family give access to the kernel's ciphers.
 _AF_ALG = 38
@@ -198,7 +199,7 @@ def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
 
 
 def _search(ranges: list[tuple[int, bytes]]) -> bytes:
-    """Returns a binary search for a call's range, because the kernel runs the filter at every system call."""
+    """Returns BPF code that finds a call's range by binary search, and then runs that range's verdict."""
     if len(ranges) == 1:
         return ranges[0][1]
     middle = len(ranges) // 2
