@@ -25,13 +25,13 @@ def platform_of_programs(machine: str, bits: int) -> Platform:
     differ from the kernel's platform: the 32-bit Raspberry Pi OS runs on a 64-bit kernel, and has no C
     library for 64-bit programs.
     """
-    kernel = platform_of(machine)
+    kernel_platform = platform_of(machine)
     if arm := re.match(r"armv(\d)", machine):
         return Platform("linux", "arm", f"v{arm[1]}")
-    if re.fullmatch(r"i\d86", machine) or (bits, kernel.architecture) == (32, "amd64"):
+    if re.fullmatch(r"i\d86", machine) or (bits, kernel_platform.architecture) == (32, "amd64"):
         return Platform("linux", "386")
     # ARM_ON_64_BITS is the platform linux/arm/v8: 32-bit programs on a 64-bit Arm kernel.
-    return ARM_ON_64_BITS if (bits, kernel.architecture) == (32, "arm64") else kernel
+    return ARM_ON_64_BITS if (bits, kernel_platform.architecture) == (32, "arm64") else kernel_platform
 
 
 def own_platform() -> Platform:

@@ -81,8 +81,8 @@ class CustomRepresentation(ObjectRepresentation):
         def check() -> None:
             patch = parse_patch(request.patch)
             if isinstance(patch, dict):
-                # Applying the patch to an empty object drops its nulls: a patch may remove a field that the
-                # schema does not have.
+                # A null in a patch removes a field, which is allowed even if the schema lacks that field.
+                # Applying the patch to an empty object drops the nulls, so that they are not refused.
                 self._refuse_unknown(merge_patch({}, patch), request.name)
 
         if (
@@ -129,13 +129,13 @@ class CustomRepresentation(ObjectRepresentation):
         return obj
 
     def _refuse_unknown(self, content: dict[str, Any], name: str) -> None:
-        """Prunes `content` in place, and raises Invalid with one violation for each unknown field."""
+        """Raises Invalid if `content` has fields that the schema lacks. It also prunes `content` in place."""
         problems = self.version.schema.prune(content)
         if unknown := [each for each in problems if each.reason == UNKNOWN]:
             raise invalid(self.kind.kind, name, [each.violation() for each in unknown])
 
     async def encode_write_result(self, obj: ApiObject) -> bytes:
-        # A delete returns the object in the version in which it was stored, so it may need a conversion.
+        # The client expects the request's API version, but the store's delete returns the stored version.
         [converted] = await self._objects.converted_after_write([obj], self.version, CALLER.get().warn)
         return await super().encode_write_result(converted)
 

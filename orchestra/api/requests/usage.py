@@ -117,9 +117,10 @@ class MetricsService:
             return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         # This raises Unavailable if the agent is not connected.
         session = session_of_node(hub, node)
-        # HEALTH asks only whether the agent is connected, which was just checked. READINGS asks what each pod
-        # has used since the previous such request. A client must not ask that, or the leader's history of the
-        # pods' usage would miss that period. Both get an empty response, as does an unknown value.
+        # These details get an empty response, as does an unknown one:
+        # - HEALTH asks only whether the agent is connected, which was just checked.
+        # - READINGS asks what each pod has used since the previous such request. If a client's request were
+        #   passed on to the agent, the leader's history of the pods' usage would miss that period.
         if (
             request.detail in (metrics.HEALTH, metrics.READINGS)
             or request.detail not in metrics.Detail.values()
@@ -188,7 +189,7 @@ def _node_usage(hub: "AgentHub", node: core.Node) -> metrics.NodeUsage:
         allocatable_cpu_millis=allocatable.get("cpu", 0),
         allocatable_memory_bytes=allocatable.get("memory", 0),
     )
-    # The free space that the agent has reported for the disk with its data directory.
+    # `free_bytes` has, by node name, the free space of the disk with the agent's data directory.
     disk_free_bytes = hub.resources.capacity.free_bytes.get(node.metadata.name)
     if disk_free_bytes is not None:
         usage.disk_free_bytes = disk_free_bytes

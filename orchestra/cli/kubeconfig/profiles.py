@@ -17,7 +17,7 @@ FOLDER: Final = "~/.orchestra/kubeconfig"
 # The address on which forwarders listen.
 FORWARDER_ADDRESS: Final = "127.0.0.1"
 # The plugin tells its client, such as kubectl, to cache the credentials for this long. The client then runs
-# the plugin again, which restarts a forwarder that has died.
+# the plugin again, and the plugin restarts the forwarder if that has died.
 RENEWAL_SECONDS: Final = 60
 
 

@@ -3,10 +3,10 @@
 Orchestra's own provisioner keeps each volume's data on one node. A "task" is a move to another node, a
 snapshot, a restore or a snapshot removal of the volume of one PersistentVolumeClaim ("claim").
 
-A volume's "record" (the class `Copies`) is JSON in an annotation of the PersistentVolume. It lists the copies
-of the volume's data, such as snapshots. It also has the `task` in progress, and in `ended` the outcome of the
-last task. A command requests a task by adding it to the record. A controller then does the work, so the task
-continues even if the command is interrupted.
+A volume's "record" is JSON in an annotation of the PersistentVolume. The module imported as `record` parses
+it into a `Copies`, which lists the copies of the volume's data, such as snapshots, and has the `task` in
+progress and, in `ended`, the outcome of the last task. A command requests a task by adding it to the record.
+A controller then does the work, so the task continues even if the command is interrupted.
 
 A `Session` holds the flags (`options`), the API client and the output of one run of a command.
 """

@@ -1,7 +1,8 @@
 """Field documentation for the nested API types of Services and their endpoints, such as ServiceSpec.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a type's name and then a field
-name. The field name "" describes the type itself.
+`orchestra explain` and the OpenAPI documents show these texts, unless the kind's module in
+`orchestra.objects.strategies` describes the field. The keys are a type's name and then a field name. The
+field name "" describes the type itself.
 """
 
 from collections.abc import Mapping

@@ -152,7 +152,7 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             obj.spec.ClearField(field)
 
     def prepare_update(self, new: Request, old: Request, now_ns: int) -> None:
-        """Keeps the spec: as in Kubernetes, an update of it has no effect."""
+        """Keeps the old spec: as in Kubernetes, changes to the spec are silently ignored."""
         new.spec.CopyFrom(old.spec)
 
     def prepare_status_update(self, new: Request, old: Request) -> None:
@@ -186,11 +186,10 @@ class CertificateSigningRequestStrategy(Strategy[Request]):
             elif b"PRIVATE KEY-----" in spec.request:
                 errors.forbidden("spec.request", "it has a private key in it: send only the request")
             else:
-                # It raises ValueError if the request is invalid.
                 parse_certificate_request(spec.request)
         except ValueError as problem:
             errors.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
-        # `check` validates the name's syntax. `detail` is added to the error for an empty name.
+        # `names.signer_name` validates the syntax. `detail` is added to the error for an empty name.
         errors.check_required(
             "spec.signerName", spec.signerName, check=names.signer_name, detail=f"such as {CLIENT_SIGNER}"
         )

@@ -14,9 +14,10 @@ _SORT_KEYS = tuple(map(attrgetter, ("key", "version", "create_revision", "mod_re
 
 
 def build_range_result(request: Range, kvs: Iterable[KeyValue], count: int, revision: int) -> RangeResult:
-    """Returns the result of a request. `kvs` are all keys in its range, ascending; `count` is their number.
+    """Returns the result of a Range request.
 
-    Sorting is stable. If the request needs neither filters nor sorting, `kvs` is read only up to the limit.
+    `kvs` are all entries in the requested range, ascending by key, and `count` is their number. Sorting is
+    stable. If the request needs neither filters nor sorting, `kvs` is read only up to the limit.
     """
     if request.count_only:
         return RangeResult(revision, (), count)

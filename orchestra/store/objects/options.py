@@ -37,15 +37,16 @@ class WriteOptions:
     # The query parameters fieldManager and fieldValidation as (name, value), if the request has them.
     # Webhooks get them in the `options` of the AdmissionRequest.
     parameters: tuple[tuple[str, str], ...] = ()
-    # Whether metadata.managedFields stays unchanged, so that changed fields keep their previous managers.
+    # Whether metadata.managedFields stays unchanged, so that changed fields keep their previous managers. A
+    # controller can thus change a field without causing a conflict in the user's next server-side apply.
     keeps_managers: bool = False
     # Objects of any kinds that the client will create before this one, such as its Namespace. In a dry run,
     # admission treats them as if they existed.
     planned: tuple[Any, ...] = ()
     # For a request from Terraform: the keys of the annotations that Orchestra itself adds to this kind. The
     # REST API omits them from its responses to Terraform, which would treat them as drift. Terraform's
-    # updates therefore lack them, and the write preserves the stored ones. An annotation is not hidden if
-    # Terraform or a server-side apply has set it.
+    # updates therefore lack them, and the write preserves the stored ones. A listed annotation is neither
+    # omitted nor preserved on an object where Terraform or a server-side apply has set it.
     hidden_annotations: tuple[str, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:

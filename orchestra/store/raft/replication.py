@@ -8,8 +8,8 @@ index of the last entry that is known to match the leader's log, even if that en
 The leader has a `Progress` for each follower, like etcd's tracker.Progress:
 
 - `match` and `next` are the paper's matchIndex and nextIndex.
-- `received` is the follower's `state.received`, as of its last heartbeat response. The follower reports 0
-  instead if it has already written all those entries to disk.
+- `received` is the follower's `state.received`, as of its last heartbeat response. It is 0 if the follower
+  had already written all those entries to disk, because AppendResponses then report them.
 - In state PROBE the last common entry is unknown, so one append message (a probe) is sent at a time. In
   REPLICATE entries are sent without waiting, and the unanswered messages are "inflight". In SNAPSHOT the
   follower needs entries that were compacted, and gets a snapshot instead.
@@ -96,7 +96,6 @@ def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
     """
     if state.pending_snapshot is None:
         state.log.commit_to(message.commit)
-    # The leader learns of durable entries from AppendResponses. This reports those that are only in memory.
     received = state.received if state.received > state.log.durable else 0
     state.outbox.append(
         HeartbeatResponse(
@@ -190,7 +189,10 @@ def advance_commit(state: RaftState) -> None:
 
 
 def commit_through(state: RaftState, index: int) -> None:
-    """Advances the leader's commit index, and continues a membership change that waited for that."""
+    """Advances the leader's commit index, and continues a membership change that waited for that.
+
+    It also lowers `state.uncommitted_bytes`, by which the leader limits new proposals.
+    """
     log = state.log
     old_commit = log.commit
     if log.commit_to(index):
@@ -245,7 +247,7 @@ def _send_append(state: RaftState, node: int, progress: Progress, *, empty: bool
         # `snapshot_after_tick` delays the next attempt after a snapshot has failed.
         if progress.is_active and state.now_tick >= progress.snapshot_after_tick:
             progress.become_snapshot()
-            # `output.py` hands this list to the caller of `RaftCore`, which provides a snapshot for each.
+            # The caller of `RaftCore` later provides a snapshot for each follower in this list.
             state.snapshots_wanted.append(node)
         return False
     entries = [] if empty else log.slice(progress.next, state.settings.append_bytes_max)

@@ -1,8 +1,9 @@
 """Joins a node to a cluster: generates its key, requests a certificate from a master, and stores both.
 
-This code runs in the subprocess `join.py`, which the node agent starts. The node authenticates with a join
-string, which contains a token and the public key (the pin) of the cluster's certificate authority. Without a
-join string it calls in plain text, which only a master on the same machine accepts.
+A master is a control plane server. The node agent (like the kubelet) runs `join.py` as a subprocess, and that
+calls `main`. The node authenticates with a join string, which contains a token and the public key (`pin`) of
+the cluster's certificate authority. Without a join string, the node connects without TLS, which only a master
+on the same machine accepts.
 """
 
 import json
@@ -38,7 +39,10 @@ _EXIT_CODES = {
 
 
 def _public_key(files: IdentityFiles) -> bytes:
-    """Returns the public part of the key to certify. The key is generated if it is missing or damaged."""
+    """Returns the public part of the key to certify, which is in the file `files.next_key`.
+
+    The key is generated if that file is missing or damaged.
+    """
     try:
         return public_key_of(files.next_key.read_bytes())
     except (FileNotFoundError, BadRequest):
@@ -73,7 +77,7 @@ def _join(arguments: JoinArguments) -> None:
             owner is None or not owner.inode or owner.uid not in (0, os.geteuid())
         ):
             raise BlockingCallError("another user's program, or none, answers there")
-    # `files.next_key` has the key that has just been certified, which now becomes the node's key.
+    # The key that has just been certified becomes the node's key.
     # `files.state` has the JoinState. Its `joined_by` is the join token's ID or, without a token, the
     # masters' addresses. A restarted agent uses it to notice that it has been given another token.
     files.state.unlink(missing_ok=True)
@@ -86,7 +90,7 @@ def _join(arguments: JoinArguments) -> None:
 
 
 def main() -> JoinExitCode:
-    """Joins as standard input specifies, prints the reason for a failure, and returns the exit code."""
+    """Reads JoinArguments from standard input, joins, and returns the exit code. Prints any failure."""
     # A master accepts local processes of root or of its own Unix user without credentials, unless they are
     # tagged as a relay. The node agent has that tag, because it opens connections for others, as in
     # port-forward. This subprocess has inherited the tag, and removes it to be able to join without a token.

@@ -62,6 +62,7 @@ class ServiceWaker:
     def wake(self, service: str) -> None:
         """Asks the master to wake a Service. Call it at least every WAKE_REPEAT_S while traffic is held."""
         if service not in self._unused_since:
+            # The Service cannot scale to zero, or is not in the catalog.
             return
         now = self._unused_since[service] = self._now()
         if service not in self._woken or now - self._woken[service] >= _WAKE_INTERVAL_MIN_S:
@@ -95,17 +96,17 @@ class ServiceWaker:
 
     async def idle_ms(self, services: Sequence[str]) -> dict[str, int]:
         """Returns for how long each Service has had no traffic on this node. 0 means in use, or unknown."""
-        watched = [each for each in services if each in self._unused_since]
+        scalable = [each for each in services if each in self._unused_since]
         try:
             async with asyncio.timeout(_SOURCES_TIMEOUT_S):
-                answers = await asyncio.gather(*(source(watched) for source in self._sources))
+                answers = await asyncio.gather(*(source(scalable) for source in self._sources))
         except OSError as error:
             # This includes the TimeoutError of the timeout above.
             log.warning("cannot measure the use of Services, so their pods stay awake", why=repr(error))
             return dict.fromkeys(services, 0)
         now = self._now()
         idle_ms = dict.fromkeys(services, 0)
-        for service in watched:
+        for service in scalable:
             if service in self._unused_since and not self._is_held(service):
                 upper_bound_ms = int((now - self._unused_since[service]) * 1000)
                 measured_ms = [answer[service] for answer in answers if service in answer]

@@ -29,7 +29,8 @@ _dumps = large_json.encoder(check_circular=False)
 
 def v3_json(routes: Sequence[RestRoute]) -> Iterator[bytes]:
     """Yields the OpenAPI v3 document for the routes of one version of an API group."""
-    # `generate_paths` records in `definitions` which schemas the paths refer to.
+    # `generate_paths` records in `definitions` which schemas the paths refer to. `generate_all` then yields
+    # those schemas, and the ones that they refer to in turn.
     definitions = Definitions(major=3)
     yield f'{{"openapi":"3.0.0","info":{_dumps(INFO)},"paths":{{'.encode()
     yield from _members(generate_paths(routes, definitions))

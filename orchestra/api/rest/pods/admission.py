@@ -12,7 +12,7 @@ from orchestra.api.requests.connect_admission import review_connect
 from orchestra.api.rest.calls import Handler, RestCall
 from orchestra.store.objects import ObjectStore
 
-_FLAGS: Final = ("stdin", "stdout", "stderr", "tty")
+_BOOLEAN_PARAMETERS: Final = ("stdin", "stdout", "stderr", "tty")
 
 
 def with_admission(objects: ObjectStore, handler: Handler) -> Handler:
@@ -42,7 +42,7 @@ def _connect_options(call: RestCall) -> dict[str, Any]:
     command = list(query.all("command")) if subresource == "exec" else []
     # `query.flag` is true if the parameter is present with any value except 0 and false.
     return {
-        **{each: query.flag(each) for each in _FLAGS},
+        **{each: query.flag(each) for each in _BOOLEAN_PARAMETERS},
         "container": query.text("container"),
         "command": command,
     }

@@ -92,6 +92,7 @@ def _unexpected_character_message(character: str) -> str:
         return "unclosed action: }} is missing"
     if character in "\"'`":
         return "unterminated quoted string"
+    # For example, `.a-b` cannot read the key "a-b". The hint recommends the template function `index`.
     hint = ': read such a key with index . "a-b"' if character in "-/[" else ""
     return f"unexpected {character!r}{hint}"
 

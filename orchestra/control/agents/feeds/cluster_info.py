@@ -69,7 +69,8 @@ class WelcomeSender:
 
         This spreads the connections of a large cluster over all masters.
         """
-        # An agent sets this if it has not chosen a master yet, and understands such a refusal.
+        # Register is an agent's first message. The agent sets this field if it has not chosen a master yet,
+        # and understands such a refusal.
         if not register.may_choose_master:
             return None
         pace = self.pace()
@@ -103,6 +104,7 @@ class WelcomeSender:
         """
         masters = tuple(self._masters())
         pace = self._pace_for(session)
+        # The session has the `masters` and the `pace` of its last Welcome.
         if masters != session.masters or pace is not session.pace:
             session.outbox.send(self._welcome(session, masters, pace))
 

@@ -1,18 +1,20 @@
 """Decides, without I/O, when a TLS Secret needs an ACME order, for which hosts, and what to record about it.
 
-`issuer.py` and `acme_orders.py` run on the leader (the master that runs the controllers), and call these
-functions with the records that they have persisted. The `record_*` functions return the changes to store, in
-which None deletes a record. A "wait" is the record of a back-off after a failure. The authority is the ACME
-server, and ARI is its way to suggest when to renew (RFC 9773). All times are Unix times, and all durations
-are seconds.
+`issuer.py` and `acme_orders.py` run on the leader (the control plane server that runs the controllers), and
+call these functions with the records that they have persisted. The `record_*` functions return the changes to
+store, in which None deletes a record. A "wait" is the record of a back-off after a failure. The authority is
+the ACME server, and ARI is its way to suggest when to renew (RFC 9773). All times are Unix times, and all
+durations are seconds.
 
-`Records` maps a key, such as "wait/host/HOST", to a `StateRecord`, which has these fields:
+`Records` maps a key, such as "wait/host/HOST", to a `StateRecord`. Its fields, all 0 or empty in
+EMPTY_RECORD, include:
 
 - `since`, `keep`: when the record was written, and until when it must be kept.
 - `until`: the end of a wait, or the time to renew.
 - `is_demanded`: whether `until` comes from the authority (Retry-After or ARI), and not from this module.
 - `text`, `failures`: a wait's last error, and its number of consecutive failures.
 - `names`: the hosts of an order or, in a host's wait, the IP addresses to which the host has resolved.
+- `key`: the encrypted private key of an order's certificate.
 
 An order is charged to every rate limit that may apply before the authority is contacted. When it ends, the
 charges that did not apply are refunded. If the leader crashes in between, the records may thus show more
@@ -90,7 +92,7 @@ class WantedCertificate(NamedTuple):
     # The URL of the ACME directory.
     issuer: str
     current: CurrentCertificate | None
-    # False for an authority without rate limits for orders and certificates.
+    # False (`--acme-unlimited`) if the authority has no rate limits for orders and certificates.
     is_limited: bool = True
 
     @property
@@ -128,8 +130,8 @@ def renewal_key(current: CurrentCertificate) -> str:
 def renewal_time(current: CurrentCertificate, window: tuple[int, int] | None = None) -> int:
     """Returns when to renew: within ARI's `window`, or else shortly before 2/3 of the lifetime.
 
-    The point in the window is pseudo-random, but the same on every master. Like the certificate's dates, it
-    is a time on the authority's clock, which may differ from the local clock.
+    The point in the window is pseudo-random, but stays the same when the leader changes. Like the
+    certificate's dates, it is a time on the authority's clock, which may differ from the local clock.
     """
     two_thirds = current.expires - current.lifetime // 3
     start, end = window or (two_thirds - current.lifetime // 20, two_thirds)
@@ -138,6 +140,7 @@ def renewal_time(current: CurrentCertificate, window: tuple[int, int] | None = N
     if start < middle < end:
         start = middle
     point = start + (end - start) * zlib.crc32(current.id.encode()) // 2**32
+    # Whatever the window, renew while at least a tenth of the lifetime is left.
     return min(point, current.expires - current.lifetime // 10)
 
 
@@ -300,14 +303,11 @@ def has_failed(wanted: WantedCertificate, records: Records) -> bool:
 def record_order_start(
     wanted: WantedCertificate, hosts: Sequence[str], private_key: str, records: Records, now: int
 ) -> RecordChanges:
-    """Records a new order, and charges it to every rate limit that may apply.
-
-    private_key: the certificate's private key, encrypted.
-    """
-    needed = dict.fromkeys(
+    """Records a new order with its encrypted `private_key`, and charges every rate limit that may apply."""
+    unique_limits = dict.fromkeys(
         (*_issuing_limits(wanted, hosts, records, now), rate_limits.duplicate_limit(hosts))
     )
-    changes = rate_limits.charge(records, [*needed, *map(rate_limits.validation_limit, hosts)], now)
+    changes = rate_limits.charge(records, [*unique_limits, *map(rate_limits.validation_limit, hosts)], now)
     if _is_overridden(
         records.get(order_wait_key(wanted), EMPTY_RECORD), _renewal_requested_at(wanted, hosts, records)
     ):
@@ -319,7 +319,10 @@ def record_order_start(
 def record_issued(
     wanted: WantedCertificate, current: CurrentCertificate, records: Records, now: int
 ) -> RecordChanges:
-    """Records the end of an order whose certificate is in the Secret, and refunds `validation_limit`."""
+    """Records that an order has ended with the certificate `current`, and refunds `validation_limit`.
+
+    That certificate must already be stored in the Secret.
+    """
     order = records[wanted.order_key]
     changes = rate_limits.refund(records, list(map(rate_limits.validation_limit, order.names)), order.since)
     key = rate_limits.duplicate_limit(order.names).key

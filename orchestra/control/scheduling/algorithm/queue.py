@@ -101,7 +101,10 @@ class SchedulingQueue:
         return -entry.priority, entry.arrival
 
     def pop(self, now_ns: int) -> str | None:
-        """Returns the next pod to schedule, or None. `remove`, `failed` or `put_back` must follow."""
+        """Returns the key of the next pod to schedule, or None.
+
+        The caller must later pass that key to `remove`, `failed` or `put_back`.
+        """
         self._admit_retries(now_ns)
         while self._timed and self._timed[0][0] <= now_ns:
             _, key, stamp = heapq.heappop(self._timed)
@@ -178,7 +181,7 @@ class SchedulingQueue:
             self._activate(entry)
 
     def next_ns(self) -> int | None:
-        """Returns when the next inactive pod is due, or None if there is no such pod."""
+        """Returns when a waiting pod may next become active, or None if no timer or retry is pending."""
         while self._timed and not self._is_current(*self._timed[0][1:]):
             heapq.heappop(self._timed)
         times = []

@@ -1,7 +1,7 @@
 """A helper program that downloads Python and its dependencies from a conda channel, for any architecture.
 
-`orchestra fleet` installs Orchestra on hosts over SSH. When it needs a Python for a host, `pythons.py` runs
-this module with `python -m`. It is a separate process for two reasons: the conda library py-rattler is
+`orchestra fleet` installs Orchestra on hosts over SSH. When a host needs a Python interpreter, `pythons.py`
+runs this module with `python -m`. It is a separate process for two reasons: the conda library py-rattler is
 installed on demand into a folder outside the normal import path, and its threads cannot be cancelled.
 
 Its arguments are those of `_download`, followed by folders to add to the import path.
@@ -18,7 +18,7 @@ from urllib.request import url2pathname
 
 
 async def _download(channel: str, subdir: str, glibc: str, python: str, folder: str) -> None:
-    """Downloads the packages of a Python from a conda channel into the subfolder `packages` of `folder`.
+    """Downloads the conda packages of Python and its dependencies into `folder`/packages.
 
     `subdir` is conda's name of the platform, such as "linux-64". `glibc` is the host's version of glibc, and
     `python` is the wanted version of Python, such as "3.13".
@@ -60,6 +60,7 @@ async def _download(channel: str, subdir: str, glibc: str, python: str, folder: 
 
 if __name__ == "__main__":
     sys.path += sys.argv[6:]
+    # After a failure, the user sees the end of this program's output, so print only the exception.
     sys.tracebacklimit = 0
     asyncio.run(_download(*sys.argv[1:6]))
     # Skip the normal shutdown, because py-rattler's threads still run and could call into the interpreter.

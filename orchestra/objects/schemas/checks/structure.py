@@ -182,7 +182,7 @@ class _StructureChecker:
                 in_resource_meta=in_resource_meta,
                 no_default_reason=reason,
             )
-        for alternative_path, alternative in _alternatives(keywords, path, may_name_types=True):
+        for alternative_path, alternative in _alternatives(keywords, path, skip_int_or_string=True):
             self._check_alternative(alternative, alternative_path, depth + 1)
 
     def _check_alternative(self, schema: Props, path: str, depth: int) -> None:
@@ -207,7 +207,7 @@ class _StructureChecker:
             self._check_alternative(schema.items.schema, f"{path}.items", depth + 2)
         for name in sorted(schema.properties):
             self._check_alternative(schema.properties[name], property_path(path, name), depth + 2)
-        for nested_path, alternative in _alternatives(keywords, path, may_name_types=False):
+        for nested_path, alternative in _alternatives(keywords, path, skip_int_or_string=False):
             self._check_alternative(alternative, nested_path, depth + 1)
 
     def _check_keywords(self, schema: Props, path: str, depth: int) -> dict[str, Any] | None:
@@ -240,19 +240,19 @@ class _StructureChecker:
 
 
 def _alternatives(
-    keywords: dict[str, Any], path: str, *, may_name_types: bool
+    keywords: dict[str, Any], path: str, *, skip_int_or_string: bool
 ) -> Iterator[tuple[str, Props]]:
     """Yields the path and the schema of each alternative under allOf, anyOf, oneOf and not.
 
-    With `may_name_types`, it skips `anyOf: [{type: integer}, {type: string}]`, also inside the first item of
-    allOf. That is the only alternative that may declare types, as the OpenAPI form of
+    With `skip_int_or_string`, it skips `anyOf: [{type: integer}, {type: string}]`, also inside the first item
+    of allOf. These are the only alternatives that may declare types, because they are the OpenAPI form of
     x-kubernetes-int-or-string.
     """
     for keyword in ("allOf", "anyOf", "oneOf"):
         items = list(keywords.get(keyword, ()))
-        if not items or (may_name_types and keyword == "anyOf" and items == _INT_OR_STRING):
+        if not items or (skip_int_or_string and keyword == "anyOf" and items == _INT_OR_STRING):
             continue
-        if may_name_types and keyword == "allOf" and list(items[0].anyOf) == _INT_OR_STRING:
+        if skip_int_or_string and keyword == "allOf" and list(items[0].anyOf) == _INT_OR_STRING:
             without_any_of = Props()
             without_any_of.CopyFrom(items[0])
             without_any_of.ClearField("anyOf")
@@ -292,7 +292,9 @@ def _check_completeness(
     In the first call, `schema` and `alternative` are both the root schema, and only the root's allOf, anyOf,
     oneOf and not are visited. As in Kubernetes, the alternatives of other declared fields are not checked.
     """
-    for inner_path, inner in _alternatives(_keywords(alternative), alternative_path, may_name_types=False):
+    for inner_path, inner in _alternatives(
+        _keywords(alternative), alternative_path, skip_int_or_string=False
+    ):
         _check_completeness(errors, schema, path, inner, inner_path)
     if alternative is schema:
         return

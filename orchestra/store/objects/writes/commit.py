@@ -88,8 +88,6 @@ class WritePipeline:
     Otherwise concurrent patches of one object would conflict and be committed one after another, and on a
     slow disk their queue would grow without limit. A write that builds on a pending write applies only if the
     stored bytes are the expected ones, so it is correct whether or not the pending write succeeds.
-
-    Memory: one entry for each key that is being written.
     """
 
     def __init__(self) -> None:
@@ -201,6 +199,7 @@ class Committer:
         backoff = None
         for _ in range(TRIES_UNDER_QUOTA):
             async with self._quotas.lock_for(namespace):
+                # `charge` returns a ReservationSet that adds this write's usage to the quotas.
                 charged = await self._quotas.charge(request)
                 written = await self._commit_once(request, kv, request.reservations + charged)
             if isinstance(written, Written) or _revision(written.kv) != _revision(kv):
@@ -238,7 +237,8 @@ class Committer:
         # If a comparison fails, the transaction returns the entries of these keys, in `current_kvs`.
         read_on_failure = [key]
         extra_ops = reservations.released
-        # The `else` branch only saves time: with nothing acquired, the first would give the same result.
+        # With nothing acquired, `reservations.compare` equals its `preconditions`, and `ops` equals
+        # `released`. The `else` branch only saves computing them.
         if reservations.acquired:
             read_on_failure += reservations.keys
             compare += reservations.compare
@@ -291,9 +291,9 @@ class Committer:
         extra_ops: Sequence[Op] = (),
         read_on_failure: Sequence[bytes] = (),
     ) -> CommitResult:
-        """Commits encoded objects, which `values` has by their keys.
+        """Commits new objects. `values` maps their keys to their encoded form.
 
-        Events get a lease, so that they expire.
+        Events, the kind with `has_time_to_live`, get a lease so that they expire.
         """
         lease = await self._event_lease.current(len(values)) if strategy_of(kind).has_time_to_live else 0
         puts = [Put(key, data, lease=lease) for key, data in values.items()]

@@ -1,9 +1,9 @@
 """The writes that only the Raft leader proposes: the expiry of leases, and the compaction of old revisions.
 
-This is part of the built-in key-value store, which works like etcd. Its leases are etcd's, not Kubernetes'
-Lease objects, and the "lessor" tracks their deadlines. The "machine" is the key-value state machine, to which
-the "applier" applies the committed log entries. The "core" is the Raft algorithm, and the "Raft loop" is the
-task that drives it. `Retention` says how many old revisions a compaction keeps.
+This is part of the built-in key-value store. A lease is a time to live for keys, as in etcd, and not a
+Kubernetes Lease. The "lessor" tracks the leases' deadlines. The "machine" is the key-value state machine, to
+which the "applier" applies the committed log entries. The "core" is the Raft algorithm, and the "Raft loop"
+is the task that drives it. `Retention` says how many old revisions a compaction keeps.
 
 `Member`, the class for one server of the Raft group, calls `RoleTracker`. The tracker starts a `Housekeeping`
 when this member begins to lead, and stops it when the member no longer leads.
@@ -41,9 +41,9 @@ class LeadershipConfirmation:
     a majority confirms the leadership by answering heartbeats.
 
     Suppose that a majority has answered heartbeats that were sent after time T. Then no other leader existed
-    at T. A new leader restarts each lease's timer with the time to live plus CONFIRMATION_VALID_NS. So a
-    renewal that is granted here up to CONFIRMATION_VALID_NS after T, without a confirmation, still lasts for
-    its full time to live.
+    at T. A new leader restarts each lease's timer with the time to live plus the lessor's `grace_ns`, which
+    is CONFIRMATION_VALID_NS. So a renewal that is granted here up to that long after T, without a
+    confirmation, still lasts for its full time to live.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -89,7 +89,11 @@ class Housekeeping:
         retention: Retention,
         rng: random.Random,
     ) -> None:
-        """Starts the lessor's task. `wake` makes the Raft loop pick up new proposals."""
+        """Starts the lessor's task.
+
+        `wake` makes the Raft loop pick up new proposals. `report_failure_of` registers a task, so that the
+        `Member` is told if that task later raises an exception.
+        """
         self.term = term
         self._machine = machine
         self._proposals = proposals
@@ -136,8 +140,8 @@ class Housekeeping:
 class RoleTracker:
     """Notices changes of this member's role, and starts and stops its Housekeeping.
 
-    `requests` holds this member's requests that wait for Raft: writes in `proposals`, and requests to the
-    leader in `leader`. The tracker tells the former whether this member leads, and the latter who does.
+    `requests` holds this member's requests that wait for Raft. The tracker tells `requests.proposals` (the
+    writes) whether this member leads, and `requests.leader` (the requests to the leader) which member leads.
     """
 
     def __init__(

@@ -2,7 +2,7 @@
 
 Rules come from Ingresses and Gateway API routes (`Rule` in `routes_v1.proto`). A test is the text of one ACL
 without its name, and a rule matches if all its tests do. A match of the type PATTERN is a regular expression.
-The variable txn.path holds the request's normalized path (see `paths.py`). `hosts.py` calls this module.
+The variable txn.path holds the request's normalized path (see `paths.py`).
 
 `escape_word` makes a text one word of HAProxy's configuration, and `quote_argument` quotes an argument of a
 sample fetch or a converter. `checked_text` rejects a text that is too long or has a null character, and
@@ -61,6 +61,7 @@ def other_tests(rule: routes.Rule) -> list[str]:
         name = "".join(map(_query_byte_pattern, checked_text(parameter.name, "the query parameter").encode()))
         first_value_pattern = quote_argument(f"^(?:.*?&)??{name}(?:=([^&]*+))?(?:&.*)?$")
         tests.append(f"query -m reg -- {escape_word(f'(?:^|&){name}(?:[=&]|$)')}")
+        # The argument of url_dec makes it also decode "+" as a space.
         tests.append(_test(rf"query,regsub({first_value_pattern},\1),url_dec(1)", parameter))
     return tests
 
@@ -82,8 +83,8 @@ def widened_tests(rule: routes.Rule, is_rejected: Callable[[str], bool]) -> list
             return None
         return None if any(map(is_rejected, tests)) else tests
 
-    def accepted_other_tests(only: routes.Rule) -> list[str] | None:
-        return accepted(lambda: other_tests(only))
+    def accepted_other_tests(partial_rule: routes.Rule) -> list[str] | None:
+        return accepted(lambda: other_tests(partial_rule))
 
     tests = accepted(lambda: path_tests(rule.path))
     if tests is None:

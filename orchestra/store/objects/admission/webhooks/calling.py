@@ -68,6 +68,7 @@ class WebhookCaller:
     """Makes the webhook calls of one master, and keeps a `WebhookState` for each configured webhook."""
 
     def __init__(self, remote: ExtensionClient, rng: random.Random) -> None:
+        # The state of each webhook that has been called.
         self.records: dict[HookKey, WebhookState] = {}
         # Makes tasks encode their large reviews one at a time, with a pause before each.
         self._pacer = LongStepPacer()
@@ -88,11 +89,13 @@ class WebhookCaller:
         state = self.records.get(hook.key) or self.records.setdefault(hook.key, WebhookState())
         now = _now()
         author_seconds_left = attributes.author.seconds_left()
-        # `webhook_deadline` is when all webhooks of this write must be done. It is infinite unless the write
-        # registers a node.
+        # Only a write that registers a node has a time limit for all its webhooks together, which ends at
+        # `webhook_deadline`. For any other write, that is infinite.
         seconds = min(hook.spec.timeoutSeconds, attributes.webhook_deadline - now)
-        is_cut_short = author_seconds_left is not None and author_seconds_left - _MARGIN_SECONDS < seconds
-        if author_seconds_left is not None and is_cut_short:
+        is_capped_by_author = (
+            author_seconds_left is not None and author_seconds_left - _MARGIN_SECONDS < seconds
+        )
+        if author_seconds_left is not None and is_capped_by_author:
             seconds = author_seconds_left - _MARGIN_SECONDS
         outcome = "failed"
         try:
@@ -112,7 +115,7 @@ class WebhookCaller:
                 state.failure = failure
             # `fails_open` means the failurePolicy Ignore. But a timeout caused by the author's deadline is
             # not ignored, or an author could bypass the webhook by setting a short deadline.
-            may_pass = hook.fails_open and not (is_cut_short and why is FailureCause.TIMEOUT)
+            may_pass = hook.fails_open and not (is_capped_by_author and why is FailureCause.TIMEOUT)
             # Unlike Kubernetes, Orchestra ignores the failure in two more cases, whatever the failurePolicy.
             # In both, refusing the write could keep a webhook's own pod from ever serving again:
             # 1. A node writes a pod's status or requests a service account token, and the namespace is one
@@ -120,7 +123,8 @@ class WebhookCaller:
             #    `memoized` builds the index of its webhooks only once.
             webhooks = attributes.snapshot.memoized(WebhookIndex)
             is_needed_by_webhook_pod = webhooks.is_needed_by_webhook_pod(attributes)
-            # 2. The write registers a node. Only such writes have `webhook_budget_seconds`.
+            # 2. The write registers a node, on which the webhook's pod may run. Only such writes have
+            #    `webhook_budget_seconds`, the length of the time limit above.
             is_node_registration = attributes.author.webhook_budget_seconds is not None
             if not (may_pass or is_needed_by_webhook_pod or is_node_registration):
                 raise _call_failed_error(hook, failure) from None
@@ -185,7 +189,7 @@ class WebhookCaller:
 
 def values_max(form: Resource) -> int:
     """Returns how many fields and list items an object may have after a patch."""
-    # `form.stored` is the resource's kind, and a strategy has the rules and limits of one kind.
+    # A strategy has the rules and limits of one kind. `form.stored` is the kind, whatever the API version.
     return strategy_of(form.stored).values_max
 
 
