@@ -22,7 +22,7 @@ log = get_logger("supervisor")
 # The first and the longest delay before a crashed task is restarted.
 RESTART_INITIAL_MS = 100
 RESTART_LIMIT_MS = 30_000
-# A crash after a run this long resets the back-off.
+# If a task has run for longer than this before it crashes, the delay starts again at RESTART_INITIAL_MS.
 HEALTHY_SECONDS = 60.0
 # How long `Supervisor.stop` waits for each cancelled task to end.
 STOP_SECONDS = 10.0
@@ -139,8 +139,8 @@ class Supervisor:
                 if isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling():
                     child.running = False
                     raise
-                # A CancelledError without a request to cancel this task (a call that it awaits was cancelled)
-                # is a crash.
+                # A CancelledError is a crash too if nobody has cancelled this task. That happens when the
+                # task awaits a future that is cancelled.
                 child.last_error = f"{type(error).__name__}: {error}"
                 child.restarts += 1
                 if not child.restart:
@@ -187,7 +187,7 @@ class Supervisor:
         await asyncio.shield(self._failed_future())
 
     def forget(self, name: str) -> None:
-        """Drops a short-lived task, such as a pod's worker, from status() once it has ended."""
+        """Drops a short-lived task from status() once it has ended."""
         child = self._children.pop(name, None)
         if child is not None and child.running:
             child.forget_when_done = True

@@ -48,8 +48,8 @@ class StatusReporter:
         `finished` tells the master that the pod's processes have ended and its resources are released, so
         that a deleted pod can be removed from the API.
         """
-        # Orchestra adds the ports on which each container listens to its status. They can differ from the
-        # spec: for a pod without its own IP address, the node agent may pick a free port of the node.
+        # In Orchestra, a container's status also lists its listening ports. They can differ from the spec: if
+        # a pod uses the node's IP address, the node agent may assign it a free port of the node.
         facts = StatusFacts(self._context.node.address, self._network.ports)
         meta = self.pod.metadata
         self._status = status_of(self._state, self.pod, facts, self._status, self._context.clock.wall_ns())

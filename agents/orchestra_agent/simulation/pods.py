@@ -30,7 +30,7 @@ from orchestra_agent.pod_model.spec.container_ports import listening_ports
 from orchestra_agent.pods.event_correlator import EventCorrelator
 from orchestra_agent.server.autoscaling.simulated import SimulatedContainer
 
-# The offset of the first pod address in a CIDR. Offset 0 is the network address, and 1 is the node's own.
+# The offset of the first pod address in a pod CIDR. Offset 0 is the network address, and 1 is the gateway.
 _FIRST_HOST = 2
 # The runs of a container are numbered from 1. A simulated container never restarts.
 _FIRST_RUN = 1
@@ -171,9 +171,9 @@ def _build_prototype(spec: bytes, generation: int) -> _Prototype:
     # Builds Kubernetes Events from RecordEvent instructions. `_event` fills in the node and the times later.
     correlator = EventCorrelator(node="", clock=SystemClock())
     recorded = []
-    # A plan is the form of a spec that the state machine works with. BackoffPlan has the crash-loop delays.
+    # `plan_of` parses the spec for the state machine. BackoffPlan() is the default crash-loop back-off.
     machine = PodMachine(plan_of(pod, BackoffPlan()))
-    # `begin` only asks for the pod's sandbox, which the next line reports as opened.
+    # The instructions that `begin` returns are ignored: the sandbox is reported as opened right away.
     machine.begin(now)
     pending: list[instructions.Instruction] = machine.step(events.SandboxOpened(), now)
     while pending:

@@ -63,7 +63,7 @@ def is_interim(fields: Sequence[Field]) -> bool:
 
 
 def trailer_fields(fields: Sequence[Field]) -> Sequence[Field]:
-    """Validates trailers, which may have no pseudo-header fields, and returns them. Raises: StreamFailure."""
+    """Validates trailers, in which pseudo-headers are forbidden, and returns them. Raises: StreamFailure."""
     return _split(fields, frozenset())[1]
 
 

@@ -4,7 +4,7 @@ Unlike in Kubernetes, the masters (control plane servers) have a built-in regist
 pushed. The name of an image in it has no registry host: it is simply `web:1`, for example.
 
 An `ImageTree` is an image's manifest with its blobs, or an index with its images. A `Recipe` describes how to
-build an image, and a `BuildWorkspace` is the scratch space of one command, which also prints its progress.
+build an image, and a `BuildWorkspace` has a command's temporary folder, and prints its progress (`report`).
 The `Session` has the command's API client, the values of its flags (`options`), and the arguments after `--`
 (`trailing_arguments`), which become the image's command.
 
@@ -147,7 +147,7 @@ class RegistryAccess:
         recipe = recipe._replace(builder=self._builder(source), find_cluster=self.cluster)
         if not options.base:
             return recipe
-        # Without --platform, get the base image for those of the nodes' platforms for which it exists.
+        # Without --platform, get the base image for the nodes' platforms, and accept that it lacks some.
         wanted = platforms or platforms_for((await self.cluster()).nodes, given=())
         name, base = await self.find(parse_reference(options.base), wanted, may_lack=not platforms)
         return recipe._replace(base=base, base_is_from_masters=not name.host)
@@ -170,8 +170,8 @@ class RegistryAccess:
     ) -> tuple[Reference, ImageTree]:
         """Finds an image as a node would: at the masters, and then at its own registry or a mirror.
 
-        Returns its name, which has no host if the masters have the image, and the image. With `may_lack`, the
-        image only has to exist for one of the platforms.
+        Returns its name, which has no host if the masters have the image, and the image. The image must exist
+        for all `platforms`. With `may_lack`, it may lack all but one of them.
 
         A reference's `version` is its digest or else its tag. `qualified` turns nginx:1 into
         docker.io/library/nginx:1.
@@ -195,8 +195,8 @@ class RegistryAccess:
                 elif error.status != 404:
                     raise
                 errors.append(str(error))
-        # The locations are the mirrors in the file that --registries names, and then the image's own
-        # registry. A location's `endpoints` are its URLs, each with its connection settings.
+        # `places` returns where to look: the mirrors in the file that --registries names, and then the
+        # image's own registry. A location's `endpoints` are its URLs, each with its connection settings.
         for location in load_registries(registries_file(self.session)).places(name.qualified()):
             configured_login = location.endpoints[0].login
             # The user's logins from Docker's credential helpers and config.json.
@@ -231,7 +231,7 @@ async def open_registry_access(
     up_server: str = "",
     up_client: "Client | None" = None,
 ) -> AsyncIterator[RegistryAccess]:
-    """Opens the masters' registry and the scratch space for one command. Raises: OrchestraError.
+    """Opens the masters' registry and a BuildWorkspace for one command. Raises: OrchestraError.
 
     `print_progress` gets the progress messages. If `orchestra up` has started a cluster itself, `up_server`
     and `up_client` are its address and its API client, which are used instead of the session's.

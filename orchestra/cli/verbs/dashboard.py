@@ -1,9 +1,10 @@
 """Implements `orchestra dashboard`, which opens the cluster's web dashboard in a browser.
 
 The masters (control plane servers) serve the dashboard. The command asks a master for a browser session, and
-prints a link with the session's single-use sign-in code. A browser does not trust the cluster's certificate
-authority, so the link leads to a relay on 127.0.0.1, which this command runs and which connects to a ready
-master over TLS. With --url, the link leads to the user's own reverse proxy instead, and no relay is needed.
+prints a link with a single-use code, which the browser exchanges for the session's bearer token. A browser
+does not trust the cluster's certificate authority (CA), so the link leads to a relay on 127.0.0.1, which this
+command runs and which connects to a ready master over TLS. With --url, the link leads to the user's own
+reverse proxy instead, and no relay is needed.
 
 The parameter `session` represents this run of the command, and is unrelated to the browser session. It has
 the parsed flags (`options`), the connection settings in effect (`settings`) and the API client. Its
@@ -76,7 +77,7 @@ async def _dashboard(session: Session) -> int:
         return 0
     masters = await reachable_master_addresses(session)
     # In a cluster without TLS, the master reports every caller as the user UNSECURED. There is no CA then.
-    authorities = b"" if user == UNSECURED.name else await client.authorities()
+    ca_certificates = b"" if user == UNSECURED.name else await client.authorities()
     try:
         # HOST is 127.0.0.1.
         listener = socket.create_server((HOST, options.port))
@@ -96,8 +97,8 @@ async def _dashboard(session: Session) -> int:
                 # On Linux, every user can read the browser's command line, so the secret link must not be in
                 # it. The browser gets the relay's URL with OPEN_PATH (/open) instead. The relay redirects
                 # that to `link`, only once and only for a process of our own Unix user. On other systems, the
-                # browser gets the link itself, so the relay needs none.
-                relay = BrowserRelay(masters, authorities, link=link if IS_LINUX else "")
+                # browser gets the link itself, and the relay redirects nothing.
+                relay = BrowserRelay(masters, ca_certificates, link=link if IS_LINUX else "")
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
                 # `first_of` runs both coroutines until one of them fails or a signal cancels this task.

@@ -126,31 +126,32 @@ def _parse_edited(body: str, obj: ApiObject, file_name: str) -> tuple[ManifestOb
         return None, errors_found
     if len(result.objects) != 1:
         return None, [f"there must be exactly one object, found {len(result.objects)}"]
-    # `found.data` is the manifest as a dictionary. `found.obj` is a protobuf message for a built-in kind, and
-    # otherwise a dictionary too. `custom_object` wraps the latter, so that `edited.metadata` works for both.
-    found = result.objects[0]
+    # `parsed.data` is the manifest as a dictionary. `parsed.obj` is a protobuf message for a built-in kind,
+    # and otherwise a dictionary too. `custom_object` wraps the latter to give it `.metadata`.
+    parsed = result.objects[0]
     edited = (
-        custom_object(kind, found.obj)
-        if isinstance(kind, CustomKind) and isinstance(found.obj, dict)
-        else found.obj
+        custom_object(kind, parsed.obj)
+        if isinstance(kind, CustomKind) and isinstance(parsed.obj, dict)
+        else parsed.obj
     )
+    # The apiVersion is compared only for a custom object.
     for field, before, after in (
-        ("kind", kind.kind, found.data["kind"]),
-        ("apiVersion", kind.api_version, kind.api_version if kind.is_built_in else found.data["apiVersion"]),
+        ("kind", kind.kind, parsed.data["kind"]),
+        ("apiVersion", kind.api_version, kind.api_version if kind.is_built_in else parsed.data["apiVersion"]),
         ("metadata.name", obj.metadata.name, edited.metadata.name),
         ("metadata.namespace", obj.metadata.namespace, edited.metadata.namespace),
     ):
         if before != after:
             return None, [f"{field}: at least one of apiVersion, kind, name and namespace was changed "
                           f"(from {before} to {after})"]  # fmt: skip
-    return found, []
+    return parsed, []
 
 
 def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
     """Returns the patch that turns the manifest `before` into the edited object.
 
-    It is a strategic merge patch for a built-in kind, and a JSON merge patch for a custom object, which is
-    parsed as a plain dictionary.
+    For a built-in kind, `edited` is a protobuf message, and the result is a strategic merge patch. For a
+    custom object, `edited` is a dictionary, and the result is a JSON merge patch.
     """
     # With the same object as `original` and `current`, a three-way patch is a plain diff against it.
     if isinstance(edited, dict):
@@ -232,7 +233,6 @@ def _save_copy(path: Path) -> Path:
 
 
 async def _edit(session: Session) -> int:
-    # Prints a line for each object that is edited.
     printer = ChangePrinter(session)
     if not session.arguments and not session.options.filename:
         raise UsageError("must specify the resource to edit: TYPE NAME, TYPE/NAME or -f FILE")

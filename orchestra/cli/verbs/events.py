@@ -40,7 +40,7 @@ async def _field_selector_for(session: Session, target: str) -> str:
         return ""
     if target.count("/") != 1:
         raise UsageError("--for must be in resource/name form")
-    # This parses TYPE/NAME. It may have to ask the server whether TYPE is a custom resource.
+    # This parses TYPE/NAME into a (kind, name) pair. It may ask the server whether TYPE is a custom resource.
     selection = await select_with_custom_kinds(session, [target])
     kind, name = selection.targets[0]
     return f"involvedObject.kind={kind.kind},involvedObject.name={name}"

@@ -70,7 +70,10 @@ class MachinePurpose:
 
     @property
     def ports_to_be_bound(self) -> list[RolePort]:
-        """The ports that have to be free: those of the roles that are not installed yet, except WEB_PORTS."""
+        """The ports that have to be free: those of the roles that are not installed yet.
+
+        WEB_PORTS are left out, because a node can run without them. `edge.py` only warns if they are in use.
+        """
         ports = (
             (self.api_port, self.peer_port, VXLAN_PORT)
             if self.has_pod_network

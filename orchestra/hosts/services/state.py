@@ -7,7 +7,7 @@ processes.
 Processes are named by an "identity" (see `process_identity`) and not by a pid, since pids are reused.
 
 After an upgrade, `orchestra service` may read the file of a supervisor that still runs the earlier release.
-So fields may be added to the file, but never renamed or changed.
+So fields may be added to the file, but an existing field must keep its name, its format and its meaning.
 """
 
 import contextlib

@@ -65,10 +65,10 @@ async def install(source: Path, target: NodeTarget, workspace: BuildWorkspace) -
     is_wheel = source.suffix == ".whl"
     # `inputs` is part of the cache's key, so that pip runs again when it changes.
     if is_wheel:
-        # The wheel's path, size and timestamps. The entry exists only because `fingerprint` needs one.
+        # The wheel's path, size and timestamps. `fingerprint` accepts a file only as an entry of a layer.
         inputs = fingerprint([executable_entry(name="", source=source)])
     else:
-        # The requirements file and the local files that it names.
+        # The requirements file and the local files that it names. `start` is the folder in which pip runs.
         inputs = list(inputs_of(source, start=source.parent, seen=set()))
     settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
     options, markers = _options_for(target)
@@ -199,6 +199,8 @@ def _remove_local_paths(folder: Path) -> None:
         script.write_bytes(_SHEBANG.sub(b"#!/usr/bin/env python3\n", script.read_bytes()))
     for record in folder.glob("*.dist-info/RECORD"):
         record.with_name("direct_url.json").unlink(missing_ok=True)
+        # Also drop RECORD's lines for that file, and for the scripts (../../bin/NAME), whose hashes depend on
+        # the original shebang.
         lines = record.read_bytes().splitlines(keepends=True)
         record.write_bytes(
             b"".join(each for each in lines if not re.match(rb"\.\./|.*/direct_url\.json,", each))

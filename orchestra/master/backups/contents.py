@@ -1,4 +1,4 @@
-"""Reports which images, volumes and custom resources a backup file contains, and which are missing from it.
+"""Counts the images, volumes and custom resources in a backup file, and finds missing images and volumes.
 
 Unlike Kubernetes, Orchestra has a built-in image registry, and a built-in provisioner that keeps the data of
 volumes on the nodes. A backup is a snapshot of the cluster's key-value store, followed by an optional archive
@@ -28,7 +28,7 @@ from orchestra.store.replication.backups.backup import store_in_backup
 
 
 class Count(NamedTuple):
-    """How much of one category, images or volumes, a backup contains."""
+    """How many images (one for each tag), or how many volumes, a backup contains."""
 
     # How many of them the annex has.
     held: int
@@ -57,8 +57,8 @@ def contents_of(file: Path) -> Contents:
         # An item's `problem` is why its data could not be saved, and is empty if it was saved.
         image_items = annex.items(BACKUP_ITEM_PREFIX)
         volume_items = annex.items(VOLUMES_PREFIX)
-    # The store has one record for each blob, manifest and tag in the image registry. A record's `kind` says
-    # which of the three it is. The `digest` of a tag is that of its manifest.
+    # The store has one record for each blob, manifest and tag in the image registry. The record of a tag has
+    # the `kind` TAGS, and the `digest` of the tag's manifest.
     records = image_records_in(store)
     problem_by_item = {each.name: each.problem for each in image_items if each.problem}
     held = {each.name for each in image_items} - problem_by_item.keys()

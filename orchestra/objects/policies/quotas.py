@@ -1,4 +1,4 @@
-"""Computes how much of a ResourceQuota objects use, and whether a write still fits into the quota.
+"""Computes the usage of a ResourceQuota, and whether a write still fits into the quota.
 
 Admission calls this module to check writes, and the quota controller to keep the quota's status current.
 
@@ -41,7 +41,7 @@ _STORAGE_CLASS_INFIX: Final = ".storageclass.storage.k8s.io/"
 _DEVICE_CLASS_SUFFIX: Final = ".deviceclass.resource.k8s.io/devices"
 # A request with allocationMode All counts as 32 devices, Kubernetes' maximum for one ResourceClaim.
 _ALL_DEVICES: Final = 32
-# A time before the end of any grace period, at which even a terminating pod has its full usage.
+# Pass this as `now_ns` to get a terminating pod's full usage: it is before the end of every grace period.
 _FULL_USAGE_TIME_NS: Final = 0
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
 # A quota may count these kinds under their plain plural too, without `count/`.
@@ -97,6 +97,7 @@ def counts_until_ns(pod: core.Pod) -> int | None:
 def _pod_usage(pod: core.Pod, now_ns: int) -> Amounts:
     until_ns = counts_until_ns(pod)
     if pod.status.phase in FINISHED or (until_ns is not None and now_ns >= until_ns):
+        # This overrides the 1 that `_usage` gives to `pods`. The pod still counts for `count/pods`.
         return {"pods": ZERO}
     # These are the totals of the whole pod. `from_integers` converts millicores and bytes to quantities.
     limits = from_integers(pod_amounts(pod.spec, section="limits"))
@@ -239,7 +240,7 @@ class UsageTally:
     def used_at(self, now_ns: int) -> Steps[Amounts]:
         """Returns the total. A pod whose grace period is over is included only in `count/pods`.
 
-        It is a generator that yields after each such pod, so that the caller can let other tasks run.
+        It is a generator (`Steps`) that yields after each such pod, so the caller can let other tasks run.
         """
         for name in [name for name, (until_ns, _) in self._terminating.items() if until_ns <= now_ns]:
             until_ns, pod = self._terminating.pop(name)
@@ -249,7 +250,7 @@ class UsageTally:
         return dict(self._used)
 
     def next_ns(self) -> int | None:
-        """Returns the next time at which a pod stops counting, or None."""
+        """Returns when the next grace period of a terminating pod ends, which lowers the total, or None."""
         return min((until_ns for until_ns, _ in self._terminating.values()), default=None)
 
 
@@ -299,6 +300,6 @@ def with_usage(quota: core.ResourceQuota, used: Amounts) -> core.ResourceQuota:
     for name, limit in quota.spec.hard.items():
         counted.status.hard[name].CopyFrom(limit)
         if name in used:
-            # This chooses between binary and decimal suffixes, such as Gi and G.
+            # This picks the suffix, such as Gi or G, by the value alone, so that equal sums print the same.
             counted.status.used[name].string = str(in_shortest_format(used[name]))
     return counted

@@ -147,6 +147,7 @@ class ServiceStrategy(Strategy[core.Service]):
         errors.not_empty_if_set(path="spec", message=obj.spec, field="internalTrafficPolicy")
         if obj.spec.type != "ExternalName":
             return
+        # These fields must be checked now, because `prepare_create` and `prepare_update` clear them.
         for field in ("ipFamilies", "ipFamilyPolicy"):
             value = getattr(obj.spec, field)
             if value and (old is None or value != getattr(old.spec, field)):

@@ -65,6 +65,7 @@ class PolicyBindingStrategy(Strategy[Binding]):
 def _validate_param_ref(errors: FieldErrors, reference: admission.ParamRef, path: str) -> None:
     has_selector = reference.HasField("selector")
     if reference.name:
+        # The name only has to be valid as one segment of a URL path.
         errors.check(f"{path}.name", reference.name, names.path_segment)
     validate_label_selector(errors, reference.selector, f"{path}.selector")
     if reference.name and has_selector:

@@ -58,13 +58,13 @@ class _LayerEntry(NamedTuple):
 
 
 def make_directory_fixup_layer(stack: Sequence[UnpackedLayer], top: Path) -> bool:
-    """Makes an extra top layer at `top`, if directories would otherwise look different than under containerd.
+    """Makes an extra top layer at `top`, if overlayfs would otherwise show some directories wrongly.
 
     There are two causes. First, overlayfs takes a directory's owner, mode and attributes from the highest
     layer, even if that layer only implies the directory. For example, a layer whose archive has only tmp/x
-    gets a tmp with a default mode, which hides the mode 1777 of the base's /tmp. Second, overlayfs shows
-    whiteouts in the listing of a directory that exists in only one layer. The layers themselves cannot be
-    corrected, since images share them.
+    gets a tmp with a default mode, which hides the mode 1777 of the base's /tmp. The correct metadata, as in
+    containerd, is that of the lower layer. Second, overlayfs shows whiteouts in the listing of a directory
+    that exists in only one layer. The layers themselves cannot be corrected, since images share them.
 
     Returns whether the extra layer was made. An image without layers always gets one, as its empty root.
     """
@@ -72,7 +72,7 @@ def make_directory_fixup_layer(stack: Sequence[UnpackedLayer], top: Path) -> boo
     merged = {"": list(reversed(stack))}
     # By the same path: what each layer has there, even if a higher layer hides it, the highest first.
     found = {"": [_LayerEntry(layer, "", is_directory=True) for layer in merged[""]]}
-    # By the same path: the absolute path of the directory whose metadata containerd would show.
+    # By the same path: the absolute path of the directory that has the correct metadata.
     metadata_sources: dict[str, str] = {}
     to_fix = []
     candidates = itertools.chain(
@@ -111,8 +111,8 @@ def _look_up(parent_entry: _LayerEntry, name: str) -> _LayerEntry | None:
     try:
         mode = os.lstat(root + path).st_mode
         if stat.S_ISLNK(mode):
-            # This raises LayerRejected if the links cannot be resolved. The last two arguments turn off a
-            # cache of known directories and a limit on the work.
+            # This raises LayerRejected if the links cannot be resolved. `directories` (paths known not to be
+            # links) and `count_work` (called for each link) are not needed here.
             resolved = resolve_links(
                 os.fsencode(root), os.fsencode(path), directories=(), count_work=lambda: None
             )
@@ -139,7 +139,7 @@ def _merged_layers(layers: Sequence[UnpackedLayer], path: str) -> list[UnpackedL
 
 
 def _metadata_source(found: Sequence[_LayerEntry], highest: UnpackedLayer) -> str:
-    """Returns the directory whose metadata containerd would show.
+    """Returns the directory from which a merged directory should get its owner, mode and attributes.
 
     Starting at the layer `highest`, it skips downwards past each layer that only implies the directory.
     """

@@ -8,8 +8,8 @@ Joining runs in a separate process for two reasons:
 
 - The agent does not have to load the `cryptography` library, which takes megabytes.
 - A master requires no credentials from a local process that runs as root or as the master's Unix user, so a
-  node on a master's machine can join without any. This process can use that privilege, but the agent has
-  given it up. Otherwise a `kubectl port-forward` through the agent could reach the master with it.
+  node on a master's machine can join without any. This process can use that privilege. The agent has opted
+  out of it (see `tag_as_relay`), or else the user of a `kubectl port-forward` through the agent would get it.
 
 This module only enables the start-up optimizations, before it imports the real code in `join_request.py`.
 """

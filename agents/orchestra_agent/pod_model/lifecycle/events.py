@@ -132,7 +132,7 @@ class Exited:
     # The termination message.
     message: str = ""
     oom_killed: bool = False
-    # The reason for the container's status, or "" to derive it from the exit code.
+    # The status's `state.terminated.reason`, or "" for the usual one: Completed, Error or OOMKilled.
     reason: str = ""
     # These two repeat what `Started` reports, because an exit can arrive before that event.
     started_ns: int = 0
@@ -183,7 +183,7 @@ class PreStopDone:
 
 @dataclass(frozen=True, slots=True)
 class ContainersAdded:
-    """Ephemeral containers were added to the running pod. `plans` has their settings from the pod's spec."""
+    """Ephemeral containers were added to the running pod. Each ContainerPlan is the parsed spec of one."""
 
     plans: tuple[ContainerPlan, ...]
 
@@ -202,8 +202,8 @@ class PodDeleted:
     # Whether the pod's status in the API says Ready. Nodes route connections by that status, which can lag
     # behind. So such a pod is drained even if the state machine already considers it not ready.
     is_ready_in_api: bool = False
-    # Draining times out after 3 seconds plus this time. The master asks for extra time in a large cluster,
-    # where it takes longer to remove the pod from its Services on all nodes.
+    # Draining times out after 3 seconds plus this time. The master grants such extra time in a large cluster,
+    # where it takes longer until all nodes have stopped routing to the pod.
     extra_drain_ns: int = 0
 
 

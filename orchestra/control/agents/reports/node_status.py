@@ -29,7 +29,7 @@ class NodeStatusWriter:
         self._wake = asyncio.Event()
 
     def enqueue(self, report: agent.NodeReport) -> None:
-        """Queues a report. It replaces an older one, since each report has the node's whole status."""
+        """Queues a report. It replaces an older one, since an agent sends current values and not changes."""
         self._newest = report
         self._wake.set()
 
@@ -44,6 +44,7 @@ class NodeStatusWriter:
             self._wake.clear()
             merge_into_status = partial(update_report, report=self._newest)
             try:
+                # A read-modify-write of the Node in the cluster's database. A Node has no namespace ("").
                 await self._objects.mutate(NODE, "", self._node, merge_into_status, subresource="status")
             except NotFound:
                 # The Node was deleted. The master then closes the session, and the agent registers again.

@@ -50,7 +50,7 @@ class SleepAction(Enum):
 class SurveyResult:
     """The result of a survey for one workload."""
 
-    # The shortest idle time that any node has reported for any of the workload's Services.
+    # How long the workload has been idle: the shortest time that any node reports for any of its Services.
     idle_ns: int
     # The nodes that have not answered. If there are any, `idle_ns` is meaningless.
     silent_nodes: Sequence[str] = ()
@@ -79,7 +79,7 @@ class SleepState:
 class SleepObserved:
     """The inputs of a plan: the observed state of one workload."""
 
-    # The idle time after which it should sleep, from its annotation. 0 turns scale to zero off for it.
+    # A setting from its annotation: for how long it must be idle before it sleeps. 0 means never to sleep.
     idle_ns: int
     is_asleep: bool = False
     # Whether a Service with a cluster IP selects its pod template, so that a connection could wake it.
@@ -94,11 +94,13 @@ class SleepObserved:
     old_nodes: Sequence[str] = ()
     # Whether all its replicas are ready, and no rollout is in progress.
     is_settled: bool = True
-    # Whether a node holds a connection for it, or the API server is proxying a request to it.
+    # Whether a connection to it has been reported and not handled yet, or the API server is proxying a
+    # request to it.
     is_used: bool = False
     # Whether it has pods that are not being deleted.
     has_pods: bool = True
-    # False once the EndpointSlices show its pods as not ready, some time after its endpoints are withdrawn.
+    # Whether its pods still count as ready endpoints. This becomes False some time after the endpoints are
+    # withdrawn, when the EndpointSlices have been updated.
     is_listed: bool = True
     # The result of a survey, if one has arrived since the last plan.
     survey_result: SurveyResult | None = None
@@ -153,7 +155,7 @@ def plan(observed: SleepObserved, state: SleepState, now_ns: int) -> SleepPlan:
 
 
 def is_wake_intercepted(hook: WebhookLike, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
-    """Whether a mutating or validating webhook may see a write by which a workload of this kind wakes."""
+    """Whether an admission webhook may be called for a write that is needed to wake a workload of `kind`."""
     updated: tuple[Kind, ...] = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
     written: list[tuple[Kind, str]] = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]
     # In protobuf, a webhook's rule has its apiGroups and resources in the nested message `rule`.

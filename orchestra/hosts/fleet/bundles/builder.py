@@ -3,8 +3,8 @@
 The command `orchestra fleet`, which sets up a cluster on several hosts, sends the bundles to them. A
 "release" is one build of Orchestra's own code. A "bundle" is a release with the libraries for one platform,
 and with a Python if the host has no suitable one, so that the host needs no network, pip or venv. The code,
-the libraries and the Python are each a "part": a .tar.gz file with a name that contains a hash. Equal names
-mean equal content. HAProxy, with which nodes serve Ingresses and Gateways, is supplied as a part too.
+the libraries and the Python are each a "part": a .tar.gz file whose name identifies its content. HAProxy,
+with which nodes serve Ingresses and Gateways, is supplied as a part too.
 """
 
 import asyncio
@@ -113,8 +113,8 @@ class BundleBuilder:
             # If the host has its own Python, `for_host` replaces the "" with its path.
             python = "" if has_python else await pythons.python_for(platform, orchestra_version, workspace)
             libraries = await wheels.pack_libraries(source, platform, workspace)
-            # The archive of Orchestra's code includes .pyc files if the host's Python has the same minor
-            # version as this process, which compiles them. Only then is that version part of the cache key.
+            # The archive of Orchestra's code includes .pyc files if the host's Python can use those that this
+            # process compiles. Without them, one archive serves all versions of Python.
             with_bytecode = platform.runs_local_bytecode
             cache_key = (source.release, platform.python if with_bytecode else False)
             code = workspace.cache_path(kind="releases", key=cache_key)

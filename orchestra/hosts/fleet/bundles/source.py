@@ -1,7 +1,7 @@
 """Collects Orchestra's own files, which the command `orchestra fleet` installs on hosts over SSH.
 
-They come from the running program, from a wheel, or from a checkout. Together they form a "release", which is
-named by Orchestra's version and a hash of the files.
+They come from the Orchestra that runs this code, from a wheel, or from a checkout. Together they form a
+"release", which is named by Orchestra's version and a hash of the files.
 
 A `PackedFile` has a path within the release's archive, and the content. Its `local_copy` is the path of the
 same file in the running Orchestra. The code that writes the archive adds bytecode for the modules, and reuses
@@ -56,7 +56,7 @@ class ReleaseSource:
 
 
 async def read_source(source: str, workspace: BuildWorkspace) -> ReleaseSource:
-    """Reads Orchestra's files from a wheel or a checkout, or from the running program if `source` is empty.
+    """Reads Orchestra's files from a wheel or a checkout, or with `running_source` if `source` is empty.
 
     `workspace` provides scratch paths (`new_path`) for building a checkout, and prints progress (`report`).
 

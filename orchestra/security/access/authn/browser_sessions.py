@@ -81,7 +81,7 @@ class BrowserSessions:
             own = [each for each in sessions if each.name == user.name and each.expires_seconds > now]
             own.sort(key=lambda each: (each.session.has_begun, each.created_seconds), reverse=True)
             removed = [*expired, *own[SESSIONS_MAX - 1 :]]
-            # This raises if the cluster already has its maximum number of credentials.
+            # This returns ([new], removed), or raises if the cluster would have too many credentials.
             return CredentialManager(cache).plan_addition(new, removed)
 
         await cache.change_credentials(plan)
@@ -95,7 +95,7 @@ class BrowserSessions:
         user = caller.user
         # `caller.credential` is the ID of the credential with which the caller has authenticated.
         own = self._cache.by_id.get(caller.credential)
-        # `caller.actor` is the user who has authenticated, and `user` is the one it acts as.
+        # `caller.actor` is the authenticated user. `caller.user` differs from it with impersonation (--as).
         is_impersonating = user != caller.actor
         # In a cluster without access control, every caller is the user UNSECURED.
         is_unsecured = user == UNSECURED
@@ -142,9 +142,10 @@ class BrowserSessions:
             begun.session.has_begun = True
             return [begun], ()
 
+        # This brings the cache up to date if it lacks the code's session.
+        await self._find(code)
         # Call `plan` once without the write lock, only so that it raises for an invalid code. That way,
         # unauthenticated callers cannot delay the writes of credentials.
-        await self._find(code)
         plan()
         await self._cache.change_credentials(plan)
         return token

@@ -1,8 +1,8 @@
 """Indexes the watchers of one kind by their filters, so that a change costs unrelated watchers nothing.
 
 `watch_cache.py` groups the watchers that have equal filters, and stores each group here. A group is indexed
-by its namespace and by one "term": a name, a node or a label that an object must have to match the filter.
-The index only finds candidates, to which the caller still applies the whole filter.
+by its namespace and by one "term": a name, a `spec.nodeName` or a label that an object must have to match the
+filter. The index only finds candidates, to which the caller still applies the whole filter.
 
 `Filter.scope` is the filter's namespace, or "" for all. `Filter.exact("spec.nodeName")` returns "a" if the
 field selector has `spec.nodeName=a`, and None if it requires no single value. Likewise, `labels.exact()`
@@ -85,6 +85,7 @@ class WatcherIndex(Generic[GroupT]):
                 if in_range(key, *object_filter.keys())
             )
             return
+        # An object's key in the store is its kind's prefix, followed by NAMESPACE/NAME or by NAME alone.
         namespace, _, name = key.decode(errors="replace").removeprefix(self._kind.prefix).rpartition("/")
         scopes = [
             self._index[scope] for scope in (("", namespace) if namespace else ("",)) if scope in self._index

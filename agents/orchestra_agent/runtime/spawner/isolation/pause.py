@@ -42,7 +42,7 @@ _ARM = (
     "0830a0e3ae70a0e3000000ef1d70a0e3000000effcffffea01000000000000000000000000000000000000000000000000000000"
     "22050820000000002f70726f632f73656c662f6664696e666f002e00"
 )
-# By machine, as uname(2) names it: (e_machine, whether it has 64 bits, e_flags, code). Source: elf(5).
+# By CPU architecture (`uname -m`): (e_machine, whether it has 64 bits, e_flags, code). Source: elf(5).
 _MACHINES = {
     "x86_64": (62, True, 0, _X86_64),
     "aarch64": (183, True, 0, _AARCH64),
@@ -55,7 +55,7 @@ _READ_AND_EXECUTE = 5
 
 
 def program(machine: str) -> bytes:
-    """Returns the executable file for a machine (see uname(2)), or b"" if there is none."""
+    """Returns the executable file for a CPU architecture (`uname -m`), or b"" if there is none."""
     if machine not in _MACHINES:
         return b""
     elf_machine, is_64_bit, flags, code_hex = _MACHINES[machine]
@@ -97,11 +97,12 @@ def start(path: str, fallback: Callable[[], None]) -> int:
     """Starts the program at `path` as a child of this process, and returns its pid. Raises: OSError.
 
     If the path is "", because there is no program for this machine, a forked child calls `fallback`. That
-    function must take the program's place as an idle PID 1, for example by executing `sleep`.
+    function must never return: it takes the program's place as an idle PID 1, such as by executing `sleep`.
     """
     if path:
         # A container could write to any descriptor that the pause process has open.
         close = [(os.POSIX_SPAWN_CLOSE, fd) for fd in (0, 1, 2)]
+        # Python ignores SIGPIPE, and the child would inherit that.
         reset = (signal.SIGPIPE,)
         try:
             return os.posix_spawn(
