@@ -7,16 +7,16 @@ pods: every packet is routed, so that replies from a Service pass through connec
 kernel module br_netfilter.
 
 Several nodes may share a machine. So each node has a "tag", a random number, from which `KernelNames` derives
-the names of its devices and nftables tables, and the metric of its routes. A `NetworkLayout` has these
-`names`, and the node's addresses for each IP version (`families`). `mac_of` derives a MAC address from an IP
-address, so that no ARP or NDP is needed.
+the names of its devices and nftables tables, and the metric of its routes. A `NetworkLayout` has a node's
+`KernelNames`, and its addresses for each IP version (`families`). `layout.family(6)` is None if pods have no
+IPv6 addresses. `mac_of` derives a MAC address from an IP address, so that no ARP or NDP is needed.
 
 `NodeNetwork` creates and removes the whole network, `PodLinks` connects pods, and `routing/device_repair.py`
 repeats single steps when another program has undone them.
 
 `@netns.in_pod_network` runs a function in the network namespace that contains the pod network. That is the
 machine's own namespace if the node agent (Orchestra's kubelet) runs as root, and a separate one if it is
-rootless.
+rootless. An `Rtnetlink` is a netlink socket that configures the network namespace in which it was opened.
 """
 
 import array
@@ -74,7 +74,7 @@ def make_gateway(layout: NetworkLayout) -> None:
             kernel.add_bridge(name)
         link = kernel.link(name).ifindex
         set_ipv6_sysctls(name, layout)
-        # The alias shows the node's name, and `remove_abandoned` reads the node's tag from its end.
+        # The alias shows operators the node's name. `remove_abandoned` parses its last word, the node's tag.
         kernel.set_alias(link, f"orchestra {layout.node[:63]} {layout.names.tag}")
         kernel.set_up(link)
         for family in layout.families:

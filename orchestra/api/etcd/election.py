@@ -38,7 +38,7 @@ class ElectionService:
     """Implements the Election service. Its methods raise EtcdError and the store's errors."""
 
     def __init__(self, backend: Backend, headers: HeaderFactory, rng: RandomBits) -> None:
-        # `backend.store` is the key-value store that this server offers through etcd's API.
+        # `backend.store` is Orchestra's own key-value store, which has etcd's data model and leases.
         # `headers` builds the ResponseHeader of each response, and `rng` generates the ids of leases.
         self._rng = rng
         self._store = backend.store
@@ -64,7 +64,7 @@ class ElectionService:
         own_revision = result.revision
         try:
             if not result.succeeded:
-                # The caller is already a candidate with this lease, and keeps its place in the queue.
+                # The caller is already a candidate with this lease, and its key keeps its create revision.
                 existing = range_result_at(result, index=0).kvs[0]  # The result of `Range(key)` above.
                 own_revision = existing.create_revision
                 if existing.value != request.value:

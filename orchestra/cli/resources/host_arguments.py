@@ -43,7 +43,7 @@ def host_and_path(text: str) -> tuple[str, str]:
     host = host.lower().removesuffix(".")
     if host.rpartition(".")[2].isdecimal() or host.count(":") > 1:
         raise invalid_host("give a name such as web.example.org, not an address")
-    # `dns_subdomain` returns a description of the problem if the name is invalid. It accepts no wildcard, so
+    # `dns_subdomain` returns an error message for an invalid name, or else None. It accepts no wildcard, so
     # a letter stands in for the "*".
     if (
         names.dns_subdomain(wildcard.replace("*", "a") + host)

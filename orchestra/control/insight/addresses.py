@@ -1,7 +1,7 @@
 """Finds the URLs and addresses of an application, for its card in the dashboard's overview. It does no I/O.
 
-An "application" is a workload that no other workload owns, such as a Deployment, or a pod without a workload.
-Its addresses come from the Services that select its pods, and from the Ingresses and HTTPRoutes that lead to
+An "application" is a top-level workload, such as a Deployment, or a pod that belongs to no workload. Its
+addresses come from the Services that select its pods, and from the Ingresses and HTTPRoutes that lead to
 those Services.
 """
 
@@ -80,6 +80,7 @@ def _service_addresses(services: Sequence[core.Service]) -> Iterator[str]:
     for service in services:
         for each in service.status.loadBalancer.ingress[:1]:
             for port in service.spec.ports:
+                # The scheme is "http", "https", or else the port's protocol, such as "tcp".
                 yield f"{guessed_scheme(port)}://{host_port(each.ip or each.hostname, port.port)}"
     for service in services:
         name = f"{service.metadata.name}.{service.metadata.namespace}"

@@ -26,10 +26,10 @@ _RECOVERY_REASONS: Final = {"ProxyFailed": "ProxyWorks", "ProxyPortTaken": "Prox
 def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
     """Yields the problems that keep clients from reaching a node's proxy on ports 80 and 443.
 
-    `facts` describes this machine. Its `firewalls` are the netfilter chains that drop packets by default,
-    each with the tool that manages it as its `owner`. Its `ports` has the program that listens on each port.
+    `facts` describes this machine. `facts.firewalls` lists the netfilter chains that drop packets by default.
+    A chain's `owner` is the tool that manages it. `facts.ports` maps a port to the program listening on it.
     """
-    # Chains of iptables and ufw are ignored, because the agent adds its own rules to them.
+    # Chains that iptables or ufw owns are skipped, because the agent opens the ports there itself.
     input_chains = [
         each for each in facts.firewalls if each.hook == "input" and each.owner in ("nftables", "firewalld")
     ]
@@ -70,9 +70,10 @@ def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> 
 
 
 def unreachable_port_findings(failures: Mapping[int, str]) -> Iterator[Finding]:
-    """Yields a finding for each Ingress port that this machine cannot connect to, which may be intended.
+    """Yields a finding for each of the proxy's ports that this machine cannot connect to.
 
-    `failures` maps each port that was tried to the reason why it failed, or to "" if it worked.
+    The port may be blocked on purpose. `failures` maps each port that was tried to the reason why the
+    connection failed, or to "" if it succeeded.
     """
     for port, why in failures.items():
         if why:

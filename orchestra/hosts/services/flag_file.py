@@ -19,7 +19,7 @@ from orchestra.base.startup.garbage_collection import skip_last_collections
 from orchestra.objects.syntax.settings import NULL, compose
 from orchestra.objects.syntax.tree import Unreadable
 
-# This bounds the output: with YAML aliases, each key of a small file could repeat one large value.
+# The most settings in a file. Without a limit, many YAML aliases of one large value would give a huge output.
 _KEYS_MAX = 200
 
 

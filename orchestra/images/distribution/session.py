@@ -45,12 +45,13 @@ _ERROR_BODY_BYTES_MAX: Final = 1 << 16
 class RegistrySession:
     """Sends authenticated HTTP requests to one endpoint.
 
-    A server that wants a login responds with 401, and may name a token server in WWW-Authenticate. If the 401
-    is from the endpoint's host or a subdomain, the user's credentials go to that server or its token server.
-    Any other server that a redirect leads to gets at most an anonymous token.
+    A server that wants a login responds with 401, and may name a token server in WWW-Authenticate. The user's
+    credentials are used only if the 401 comes from the endpoint's host or a subdomain of it. They are sent to
+    the token server if one is named. A 401 from another host, after a redirect, is answered with at most an
+    anonymous token.
 
-    `is_last` means that the caller has no other endpoint, such as a further mirror, to try after this one.
-    Only then is a request retried after a server error (5xx) or a dropped connection.
+    Pass `is_last=True` if there is no other endpoint, such as a further mirror, to try after this one. Only
+    then is a request retried after a server error (5xx) or a dropped connection.
     """
 
     def __init__(self, endpoint: RegistryEndpoint, *, is_last: bool = False) -> None:
@@ -88,8 +89,8 @@ class RegistrySession:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Sends a request, logs in if the server asks for that, and yields the successful response.
 
-        With `repeats` false, the request is not retried after a server error (5xx) or a dropped connection,
-        since the server may have acted on it.
+        Pass `repeats=False` for a request that is not safe to repeat. It is then never retried after a server
+        error (5xx) or a dropped connection, since the server may have acted on it.
 
         Raises: RegistryError, also when reading the response fails.
         """
@@ -222,7 +223,8 @@ class RegistrySession:
         refusal = await _error_of(response)
         key = (_origin(response.url), scope)
         async with self._logging_in:
-            # A concurrent request may have logged in already. For an `in_cluster` endpoint, a 401 is final.
+            # A concurrent request may have logged in already. An `in_cluster` endpoint needs no login: its
+            # requests already carry any credentials, as a client certificate or in `endpoint.headers`.
             if self._authorizations.get(key, "") == sent and not self.endpoint.in_cluster:
                 self._authorizations[key] = await self._log_in(response, scope)
         if not self._authorizations.get(key):
@@ -252,6 +254,7 @@ class RegistrySession:
             response = await self._follow(*request, scope=None)
             if response.status < 300:
                 async with response:
+                    # The extra byte lets `token_in` detect a response that is too long.
                     return tokens.token_in(await read_up_to(response, tokens.ANSWER_BYTES_MAX + 1))
             refusals.append(await _error_of(response))
             if response.status not in tokens.TRY_OTHER_METHOD_STATUSES:

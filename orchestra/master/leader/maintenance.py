@@ -25,9 +25,10 @@ from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.nodes.reboots import Reboot
 from orchestra.pb import agent_v1_pb2 as agent
 
-# Right after an election, Raft still reports every master as alive. Within this time, it has noticed which
+# Right after an election, Raft reports every master as alive. It needs up to this long to notice which
 # masters do not respond.
 _LIVENESS_DELAY_SECONDS = 10.0
+# The node autoscaler uses the same name in its Events.
 _NODE_AUTOSCALER_TASK_NAME = "node-demand"
 
 

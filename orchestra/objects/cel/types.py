@@ -53,7 +53,7 @@ class CelType:
         return _VALUE_KINDS.get(self.kind, self.name)
 
     def field(self, name: str) -> "CelType | None":
-        """The type of an object's field, by its name in expressions."""
+        """Returns the type of an object's field, or None. `name` is spelled as in expressions."""
         return self._fields.get(name) if self._fields else None
 
     def read(self, value: Any) -> Any:
@@ -89,6 +89,7 @@ UINT: Final = CelType("uint")
 # The type of a subexpression with a reported error. It matches every type, to avoid follow-up errors.
 ERROR: Final = CelType("error", "!error!")
 
+# The `name` of all types that `optional_of` returns.
 OPTIONAL_NAME: Final = "optional_type"
 
 

@@ -28,7 +28,8 @@ DOCS = {
 class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
     """The strategy for DeviceTaintRules.
 
-    It sets the taint's timeAdded, which is the time from which a toleration's tolerationSeconds are counted.
+    It defaults the taint's timeAdded, from which a toleration's tolerationSeconds are counted. An update that
+    omits timeAdded keeps the old time, unless it changes the taint's key, value or effect.
     """
 
     docs = DOCS

@@ -10,8 +10,8 @@ Functions such as `ip_problem` and `names.dns_label` return an error message for
 `errors.one_of` checks a value against the supported ones, and also accepts "" unless `optional=False`. The
 variants `*_if_set` take a parent's path, the parent and a field name, and skip a field that is unset.
 
-A `Violation` is a field path with a message, and is printed with both. A `WarningWithoutPath` is printed
-without its path, which only serves to find the line in the user's YAML file.
+A `Violation` is a field path with a message, and is printed with both. A `WarningWithoutPath` has both too,
+but only its message is printed. Its path serves to find the line in the user's YAML file.
 """
 
 from collections.abc import Iterator
@@ -71,7 +71,7 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
     errors.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
     if spec.externalTrafficPolicy and not is_external(spec):
         why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
-        # Release 0.4.0 accepted this if externalIPs is set, so the gRPC API then only warns.
+        # Release 0.4.0 accepted this for an ExternalName Service with externalIPs.
         policy_errors = errors.lenient if spec.externalIPs else errors
         policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
@@ -83,7 +83,7 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
 
 def _validate_load_balancer(errors: FieldErrors, spec: core.ServiceSpec) -> None:
     errors.check_if_set("spec", spec, "loadBalancerClass", names.qualified_name)
-    # Errors that REST clients get spell this one field with a capital letter, as Kubernetes' errors do.
+    # Kubernetes capitalizes this field in its error paths, so do the same for REST clients.
     errors = errors.with_kubernetes_path("spec.loadBalancerSourceRanges", "spec.LoadBalancerSourceRanges")
     for index, block in enumerate(spec.loadBalancerSourceRanges):
         errors.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)

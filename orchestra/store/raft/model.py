@@ -4,7 +4,7 @@ The "driver" is the code that runs a RaftCore and does its I/O (`orchestra.store
 the id of a member of the Raft group. Ids are never reused, and 0 means no member. Terms and log indexes begin
 at 1. Section numbers refer to the Raft paper and to Ongaro's thesis.
 
-`@record` makes a dataclass that must not be modified. For speed, only the type checker enforces that.
+`@record` is like `@dataclass(frozen=True)`, but faster: only the type checker forbids changing a field.
 """
 
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ NO_NODE = 0
 class EntryKind(IntEnum):
     """The type of an entry's data."""
 
-    # A command of the driver; empty in the first entry of a leader's term.
+    # A command for the state machine, opaque to Raft. It is empty in the first entry of a leader's term.
     NORMAL = 0
     # An encoded Configuration.
     CONFIGURATION = 1
@@ -49,7 +49,7 @@ class HardState:
 
 @dataclass(frozen=True)
 class Configuration:
-    """The members of the cluster. A member uses the newest configuration in its log, committed or not.
+    """The members of the Raft group. A member uses the newest configuration in its log, committed or not.
 
     Sources: paper §6, thesis §4.3 and §4.2.1.
     """
@@ -183,8 +183,8 @@ class HeartbeatResponse:
     received: int = 0
     # Whether the follower's disk is full or hangs. The leader then counts the follower as unhealthy.
     stalled: bool = False
-    # Each member runs inside an API server. This is true while the follower's server is still loading its
-    # caches of objects, which makes it a poor target for a leadership transfer.
+    # Whether the control plane server that contains the follower is still filling its informer caches. A
+    # leadership transfer prefers other followers.
     cold: bool = False
 
 
@@ -214,7 +214,7 @@ class SnapshotResponse:
     term: int
     # The `mark.index` of the chunk that this answers.
     index: int
-    # How many chunks of the snapshot are durable.
+    # How many chunks of the snapshot the follower has on disk.
     received: int
     # Whether the snapshot is installed, or not needed.
     done: bool = False
@@ -357,9 +357,9 @@ class RaftSettings:
     # These two limit the unanswered AppendRequests to one follower, in number and in size.
     inflight_max: int = 64
     inflight_bytes_max: int = 8 * 1024 * 1024
-    # Limits the size of a leader's uncommitted entries.
+    # A leader refuses proposals that would take the size of its uncommitted entries above this.
     uncommitted_bytes_max: int = 64 * 1024 * 1024
-    # Limits the size of the entries that a follower buffers while the driver is writing the previous Ready.
+    # A follower ignores AppendRequests while more than this many bytes of entries wait for the next Ready.
     unwritten_bytes_max: int = 32 * 1024 * 1024
     # Limits the size of the committed entries in one Ready.
     apply_bytes_max: int = 1024 * 1024

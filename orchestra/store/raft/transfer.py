@@ -18,8 +18,8 @@ def start_transfer(state: RaftState, to: int) -> None:
     """Starts a transfer to member `to`. Raises: NotLeader, NotCaughtUp.
 
     If `to` is NO_NODE, it chooses the voter with the longest log, preferring those that are not `cold`. A
-    member is cold while its master is still filling its informer caches. That matters because the leader's
-    master runs the Kubernetes controllers, which need those caches.
+    member is cold while its master is still filling its informer caches. The Kubernetes controllers run on
+    the leader's master, and would have to wait for those caches.
     """
     if not state.is_leader:
         raise NotLeader(state.leader)

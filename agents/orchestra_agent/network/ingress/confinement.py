@@ -18,14 +18,13 @@ def detect_environment(
 
     node: the node's name.
     folder: the proxy's folder in the node agent's data directory.
-    is_isolated: whether the node runs containers in Linux namespaces, and not as plain processes.
+    is_isolated: whether containers get mount and other Linux namespaces, instead of being plain processes.
     has_relay: whether the node also runs the relay, a second HAProxy that listens on the machine's ports and
-        forwards connections to the proxy through Unix sockets. An agent that is not root needs it. Such an
-        agent runs its pods, including the proxy, in a private network namespace, where they cannot listen on
-        the machine's ports.
+        forwards connections to the proxy through Unix sockets. An agent that is not root needs it, because
+        its whole pod network, with the proxy, is inside a separate network namespace.
     """
     program_folders = _folders_of(program)
-    # `host_uid` is the agent's uid outside its user namespace, so it is 0 only for the machine's real root.
+    # An agent that is not root may run as uid 0 in a user namespace. `host_uid` is its uid on the machine.
     is_root = user_ids.host_uid() == 0
     # The folders that the proxy's user must be able to enter: without a mount namespace, also their parents.
     required_folders = (
@@ -60,8 +59,8 @@ def _folders_of(program: HAProxyProgram) -> list[Path]:
     binary_folder = Path(program.command[0]).parent
     if binary_folder.parent != top:
         return [top]
-    # `top` is an installation prefix, which may be a user's home. Expose only the program's and the
-    # libraries' folders.
+    # The binary is in a subfolder such as `top`/bin, so `top` is an installation prefix. That may be a user's
+    # home, so expose only the binary's and the libraries' folders.
     return [each for each in (binary_folder, top / "lib", top / "lib64") if each.is_dir()]
 
 

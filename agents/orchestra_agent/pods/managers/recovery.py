@@ -1,13 +1,14 @@
 """Takes over the running pods when the node agent has restarted. `agent.py` calls this at start-up.
 
-The container runtime outlives the agent, and keeps each pod's checkpoint: the serialized state of the pod's
-state machine. A pod's worker (the task that runs the pod) saves the checkpoint before it acts, so the
-checkpoint has every container that may be running. Starts and stops that were decided but not carried out are
-carried out now, and each worker is told which of its containers have exited while the agent was down.
+The container runtime starts containers through the "spawner", a separate process that outlives the agent. The
+runtime also keeps each pod's checkpoint: the serialized state of the pod's state machine. A pod's worker (the
+task that runs the pod) saves the checkpoint before it acts, so the checkpoint has every container that may be
+running. Starts and stops that were decided but not carried out are carried out now, and each worker is told
+which of its containers have exited while the agent was down.
 
 The runtime names a container `<pod uid>/<container>/<run>`, where the run counts the container's starts. A
-pod's stage is OPENING while its sandbox is being created, STOPPING while its containers are being stopped,
-CLOSING while its sandbox is being removed, and then CLOSED. A container has a `phase` of its own, and a
+pod's usual stages are OPENING (its sandbox is being created), RUNNING, STOPPING (its containers are being
+stopped), CLOSING (its sandbox is being removed) and CLOSED. A container has a `phase` of its own, and a
 `plan` with the settings from its spec. It `is_active` while it is starting, running or stopping.
 
 `RecoveredState` is what the runtime has kept: the checkpoints, the uids of the pods with a sandbox, the
@@ -44,7 +45,7 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
         restored_uids.add(uid)
         needs_sandbox = machine.state.stage not in (Stage.OPENING, Stage.CLOSING, Stage.CLOSED)
         if needs_sandbox and uid not in recovered.sandboxes:
-            # The node has rebooted or the runtime has died, so the pod's containers are recorded as ended.
+            # The node has rebooted or the spawner has died, so the pod's containers are recorded as ended.
             machine.mark_containers_lost(context.clock.wall_ns())
         missed = list(_missed_events(uid, machine, recovered, context.clock.wall_ns()))
         worker = registry.add(new_worker(pod, context, machine, host_ports))
@@ -56,6 +57,7 @@ async def recover_pods(recovered: RecoveredState, context: WorkerContext, regist
             if name.startswith(f"{uid}/") and name not in current:
                 log.error("killing a container that its pod's checkpoint does not have", container=name)
                 await context.runtime.kill(name)
+    # Remove the sandboxes of pods that have no readable checkpoint.
     for uid in recovered.sandboxes - restored_uids:
         await context.runtime.close_sandbox(uid)
     if len(registry):
@@ -107,7 +109,7 @@ def _missed_events(
             )
         else:
             # The runtime has no record of the container, so its real exit status is unknown. Report it as if
-            # it was killed (exit code 137) when the spawner, the parent process of all containers, died.
+            # it was killed (exit code 137) when the spawner died.
             code, signal, reason, message = SPAWNER_LOST
             yield events.Exited(
                 container.plan.name, container.run, code, signal, now_ns, message, reason=reason

@@ -1,7 +1,7 @@
 """Reads the CPU and memory counters of autoscaled pods' containers, cheaply enough to do it twice a second.
 
 It is part of the node agent, where `reporter.py` calls `NodeSampler`. A "run" of a container lasts from one
-start to the next exit, and has its own cgroup. The integer `run` numbers the runs of one container.
+start to the next exit, and has its own cgroup. In the code, `run` is the sequence number of a run.
 
 Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 """
@@ -27,7 +27,8 @@ _BUSY_NS: Final = NS_PER_MS
 # memory.stat is expensive to read. It is read again only when the usage has changed by more than this
 # fraction of the working set.
 _USAGE_CHANGE: Final = 0.02
-# Regardless of the two rules above, the working set is never older than this.
+# Regardless of _BUSY_NS and _USAGE_CHANGE, a sample reads both memory files if memory.stat was last read at
+# least this long ago.
 _MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
 # The most containers whose CPU file stays open. The node agent may be limited to 1,024 file descriptors.
 _OPEN_MAX: Final = 200
@@ -51,7 +52,7 @@ class CounterFiles(NamedTuple):
 
 
 def find_counter_files(folders: Mapping[str, str]) -> CounterFiles | None:
-    """Returns the counter files of containers' cgroups, or None unless both CPU and memory are counted.
+    """Returns the counter files of containers' cgroups, or None if CPU or memory accounting is missing.
 
     `folders` maps each cgroup v1 controller, such as "memory", to its directory that contains the pods'
     cgroups. For cgroup v2, it has a single such directory, under the key "".

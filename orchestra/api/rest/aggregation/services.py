@@ -2,8 +2,8 @@
 
 The REST server asks the `Aggregator` whether a request belongs to such an aggregated API, and has it forward
 the request. The `Aggregator` also provides each extension server's *documents*: its discovery information and
-its OpenAPI schemas. An APIService may take over an API that the master (this control plane server) otherwise
-serves itself, such as metrics.k8s.io or a custom kind.
+its OpenAPI schemas. An APIService cannot take over a *built-in* API, such as apps/v1. It can take over the
+other APIs that the master (this control plane server) serves: metrics.k8s.io and those of custom resources.
 
 A `RestCall` is one request, and its `target` has what the method and the URL name: the verb, the resource and
 so on. A *route* (`RestRoute`) describes one resource of the REST API, and has its handlers by verb.
@@ -73,7 +73,6 @@ class Aggregator:
         checked first, so that the usual request costs no extra read of the store.
         """
         name = f"{version}.{group}"
-        # The APIs of built-in kinds are never proxied, whatever an APIService says.
         if is_built_in(name) or "." in version or not _API_SERVICE_NAME.fullmatch(name):
             return None
         if is_served_locally:
@@ -96,7 +95,7 @@ class Aggregator:
     ) -> RestRoute:
         """Returns a route that proxies the request. `local_handler` is the master's own handler for it."""
         target = call.target
-        # The attribute exists only if the master has a route of its own for the request.
+        # `call.route` is unset unless the master has a route of its own for the request.
         local_route = getattr(call, "route", None)
 
         async def answer(call: RestCall) -> HttpResponse | None:
@@ -151,8 +150,8 @@ class Aggregator:
     ) -> Mapping[str, ApiServiceDocuments]:
         """Returns the documents of the available aggregated APIs, given all APIServices by name.
 
-        It starts fetching for new or changed APIServices. It stops the fetching for the previous version of a
-        changed one, and for those that are deleted, unavailable or no longer aggregated.
+        It starts fetching the documents of new APIServices, and restarts for changed ones. It stops fetching
+        for those that are deleted, unavailable or no longer aggregated.
         """
         before = self._documents
         self._documents = {}

@@ -23,7 +23,7 @@ _WORD: Final = struct.Struct(">I")
 # The control bit and version 3.
 _CONTROL: Final = 0x8003_0000
 _STREAM_ID_MASK: Final = 0x7FFF_FFFF
-# The flag that ends a stream in one direction.
+# The flag in the second word that ends a stream in one direction.
 _FIN: Final = 1 << 24
 # The types of control frames.
 _SYN_STREAM = 1
@@ -93,7 +93,7 @@ class Reset(NamedTuple):
 
 
 class Ping(NamedTuple):
-    """A PING. An odd number must be echoed. An even one is the client's reply to a ping of this server."""
+    """A PING, whose ID is `number`. An odd ID must be echoed. An even ID answers this server's own ping."""
 
     number: int
 

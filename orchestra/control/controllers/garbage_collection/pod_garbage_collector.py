@@ -6,10 +6,10 @@ A pod is abandoned if its node does not exist, or if it has a deletionTimestamp 
 Unlike Kubernetes, Orchestra has *fenced* pods, such as those of a StatefulSet. A fenced pod must not be
 replaced while it may still be running, so it stays in the store until it has certainly stopped:
 
-- Normally, the node agent (Orchestra's kubelet) stops such a pod when its *lease* expires. That is a timer
-  which the agent's heartbeats renew, not a Lease object. After that time the pod can be removed.
-- A *pinned* pod is a fenced pod whose data is on its node. It keeps running without a lease, so only its
-  agent can confirm that it has stopped. This controller sets its deletionTimestamp, but does not remove it.
+- Normally, the node agent (Orchestra's kubelet) stops such a pod when the node's *lease* expires. That is a
+  timer which the agent's heartbeats renew, not a Lease object. After that time the pod can be removed.
+- A *pinned* pod is a fenced pod whose data is on its node. It keeps running after the lease expires, so only
+  its agent can confirm that it has stopped. This controller only sets its deletionTimestamp.
 
 `delete_options` makes a pod's uid the precondition of a delete, and `unless_gone` ignores that a write fails
 because the pod is gone or replaced. `run_in_batches` runs writes concurrently, a limited number at a time.
@@ -85,7 +85,7 @@ class PodGarbageCollector:
         return is_deleting(pod)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        # `changed` records the change, and returns whether there are now too many finished pods.
+        # `changed` updates the list of finished pods. It returns True if the list changed and is too long.
         if self._finished.changed(old, new):
             self.queue.add(FINISHED)
         if new is None:
@@ -133,6 +133,7 @@ class PodGarbageCollector:
         if not is_deleting(pod):
             # This graceful deletion only sets the deletionTimestamp, which queues the pod again.
             await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
+        # Check the cache again: if the pod has just vanished, nothing would delete its `_safe_at_ns` entry.
         elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
             now_ns = self._clock.monotonic_ns()
             # `lease_ns` is the longest lease that an agent may hold. `safe_after_ns` adds margins for clock

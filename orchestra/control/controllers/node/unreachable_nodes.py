@@ -1,4 +1,4 @@
-"""The set of lost nodes whose pods are removed from all Services without waiting for their statuses.
+"""The set of lost nodes whose pods are removed from all Services before the pods' statuses are updated.
 
 A node is *lost* when its node agent (Orchestra's kubelet) has disconnected. Normally, its pods are then
 marked as not ready one by one, and the EndpointSlices follow. When many nodes are lost together, updating
@@ -16,8 +16,8 @@ class CutOffNodes:
     def __init__(self) -> None:
         # The EndpointSlice controller sets this. It is called with each node that is added or discarded.
         self.on_change: Callable[[str], None] = lambda node: None
-        # The monotonic time of the latest loss among the nodes that were added. In a large outage, the node
-        # lifecycle controller delays evictions until shortly after this time, in case more nodes are lost.
+        # The latest `lost_at_ns` of any node that was added. In a large outage, the node lifecycle controller
+        # delays evictions until shortly after this time, in case more nodes are lost.
         self.last_loss_ns = 0
         self._names: set[str] = set()
 

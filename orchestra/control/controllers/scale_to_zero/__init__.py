@@ -1,5 +1,7 @@
 """Scales idle workloads to zero replicas, and back up when a connection arrives (docs/scale-to-zero.md).
 
+A workload opts in with the annotation `orchestra.dev/sleep-after`.
+
 Start with `plans`, which decides the next step of each workload. `controller` carries out these steps, and
 `idle_surveys` asks the nodes how long Services have been idle. These three modules are imported only when the
 cluster has a workload that opts in. Through `service_use`, the nodes and the API server tell the controller

@@ -6,10 +6,10 @@ planner computes a plan for each object (its routing rules and conditions, witho
 into the route table, which is sent to the nodes' HTTP proxies. `status_writer.py` then writes the statuses.
 A route is an object of one of ROUTE_KINDS: an HTTPRoute or a GRPCRoute.
 
-Orchestra runs an HTTP proxy on the nodes. A "front" is a port at which clients reach these proxies. Its name
-is "nodes/PORT" for a port on the nodes' own addresses, and "NAMESPACE/GATEWAY/PORT" for a port of a Gateway's
-Service. Orchestra creates such a "front Service" for each Gateway, and its endpoints are the nodes' proxies.
-`TargetPorts` allocates the targetPorts of these Services, on which the proxies listen.
+A "front" is a port at which clients reach the nodes' proxies. Its name is "nodes/PORT" for a port on the
+nodes' own addresses, and "NAMESPACE/GATEWAY/PORT" for a port of a Gateway's Service. Orchestra creates such a
+"front Service" for each Gateway, and its endpoints are the nodes' proxies. `TargetPorts` allocates the
+targetPorts of these Services, on which the proxies listen.
 
 A `Fact` identifies an input that a plan has looked up. It is either a reference to another object, or
 POOL_FACT, which stands for whether the cluster has a pool of IP addresses for LoadBalancer Services. When an
@@ -101,7 +101,7 @@ class _PlannerLoop:
             namespace_labels=self._namespace_labels,
             certificate=self._certificate,
             has_pool=lambda: edge.front_services.has_pool,
-            # The planner calls a front Service a "proxy Service".
+            # "Proxy Service" is the planner's term for a front Service.
             is_proxy_service=is_front_service,
         )
         self._planner = Planner(edge.table, cluster, self._ports, enqueue_status=self._queue.add)
@@ -113,7 +113,7 @@ class _PlannerLoop:
         caches: tuple[Informer, ...] = (*self._caches.values(), *built_in_caches)
         for cache in caches:
             await cache.synced.wait()
-        # Share these informers with the route diagnostics in `insight/route_checks`.
+        # The route diagnostics in `insight/route_checks` read the Gateway API's informers from here.
         edge.gateway_caches = self._caches
         with ExitStack() as stack:
             stack.callback(self._queue.close)
@@ -124,7 +124,7 @@ class _PlannerLoop:
             # The table may have rules of objects that were deleted while no planner was running.
             for kind in (GATEWAY, *ROUTE_KINDS):
                 for source in edge.table.sources(kind):
-                    # A source names the object that rules come from, and begins with KIND/NAMESPACE/NAME.
+                    # `source` names the object that rules came from. It begins with KIND/NAMESPACE/NAME.
                     self._planner.invalidate(ResourceRef(*source.split("/")[:3]))
             await self._plan_all()
             caught_up()
@@ -157,7 +157,7 @@ class _PlannerLoop:
             self._services.subscribe(self._service_changed),
             self._namespaces.subscribe(partial(self._built_in_changed, "Namespace")),
             edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
-            # Orchestra stores the pool of LoadBalancer addresses on the ServiceCIDR named "kubernetes".
+            # The pool of LoadBalancer addresses is in an annotation of the default ServiceCIDR.
             self._cidrs.subscribe(lambda old, new: self._fact_changed(POOL_FACT)),
             *edge.front_services.subscribe(self._front_service_changed),
             edge.front_status_changed.subscribe(self._front_status_changed),

@@ -23,7 +23,7 @@ def is_bytes(resource: str) -> bool:
 
 
 def amount_text(resource: str, amount: int, *, round_up: bool = True) -> str:
-    """Returns millicores or bytes as a quantity, such as `250m` or `120Mi`. Bytes are rounded to MiB."""
+    """Formats millicores as in `250m`, bytes in whole MiB as in `120Mi`, and other amounts as integers."""
     if resource == "cpu":
         return str(quantity_of_milli(amount))
     if not is_bytes(resource):

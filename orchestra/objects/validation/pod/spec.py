@@ -11,7 +11,7 @@ writes by Orchestra's controllers.
 reports at another path: REST clients see `theirs`, and other clients `ours`. `errors.one_of` also accepts "",
 unless it is called with `optional=False`. `ip_problem` and the functions in `names` are syntax checks, which
 return an error message or None. `errors.check` runs one, and returns whether the value passed. The methods
-`*_if_set` take a message and the name of one of its fields, and check that field unless it is unset.
+`*_if_set` take an object's path, the object and a field name, and check that field unless it is unset.
 """
 
 from collections.abc import Mapping
@@ -49,7 +49,7 @@ def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     # replaces that name with a fixed one, so that they share an entry in the cache of `_is_valid_spec`.
     data = encode_for_cache(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
-        _validate_spec_of_pod(errors, pod.spec)
+        _validate_non_template_spec(errors, pod.spec)
     if pod.metadata.annotations:
         validate_pod_annotations(errors.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
     # This checks the names of the PersistentVolumeClaims that the pod's ephemeral volumes will get.
@@ -60,11 +60,11 @@ def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
 def _is_valid_spec(data: bytes) -> bool:
     """Whether an encoded spec is valid. It is cached, because the pods of a template have equal specs."""
     errors = FieldErrors()
-    _validate_spec_of_pod(errors, core.PodSpec.FromString(data))
+    _validate_non_template_spec(errors, core.PodSpec.FromString(data))
     return not errors.violations
 
 
-def _validate_spec_of_pod(errors: FieldErrors, spec: core.PodSpec) -> None:
+def _validate_non_template_spec(errors: FieldErrors, spec: core.PodSpec) -> None:
     """Checks a pod's spec, with two rules that do not apply to a template.
 
     A container's image has no surrounding whitespace, and an image volume has a reference.
@@ -189,7 +189,7 @@ def _validate_names(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
             errors.check(f"{path}.{field}", value, check)
     errors.check_if_set(path, spec, "runtimeClassName", names.dns_subdomain)
     for index, alias in enumerate(spec.hostAliases):
-        # A missing IP is always an error, but a malformed one may be only a warning.
+        # Release 0.4.0 rejected a missing IP, but accepted a malformed one.
         ip_errors = errors.lenient if alias.ip else errors
         ip_errors.check(f"{path}.hostAliases[{index}].ip", alias.ip, ip_problem)
         for number, hostname in enumerate(alias.hostnames):

@@ -1,13 +1,13 @@
 """The linearizable reads that wait on one member of the Raft group, by etcd's ReadIndex protocol.
 
-The member asks the Raft algorithm (the "core") for a read index: the leader's commit index, confirmed by a
-majority. A read may proceed once the member has applied that index. The key-value store calls `add` for each
-read. The Raft loop (`raft_loop/driver.py`) sends the requests and delivers the answers. A "tick" is one step
-of Raft's timer.
+Each member runs in a master (a control plane server). It asks the Raft algorithm (the "core") for a read
+index: the leader's commit index, confirmed by a majority. A read may proceed once the member has applied that
+index. The key-value store calls `add` for each read. The Raft loop (`raft_loop/driver.py`) sends the requests
+and delivers the answers. A "tick" is one step of Raft's timer.
 
-All waiting reads share one request, and later reads wait for the next. An unanswered request is repeated
-under a new id. The answer to any of these requests serves the reads that were waiting when it was sent, so
-reads succeed even if a distant leader answers more slowly than requests are repeated.
+One request covers all reads that were waiting for an index when it was sent. A read that arrives later waits
+for the next request. An unanswered request is repeated under a new id, but an answer to the old id is still
+used. So reads succeed even if a distant leader answers more slowly than requests are repeated.
 """
 
 import asyncio
@@ -76,8 +76,8 @@ class ReadQueue:
         # Whether the core has answered a request without an index, as it does while there is no leader. The
         # request is then repeated at the next tick.
         self._was_rejected = False
-        # A read index that was not yet applied when it arrived, and the time of its arrival. It is replaced
-        # only after it has been applied, so that `behind_since` can tell how long applying takes.
+        # A read index that was not yet applied when it arrived, and the time of its arrival. It is kept until
+        # it is applied, even if newer indexes arrive, so that `behind_since` reports the start of a wait.
         self._unapplied_index_since = (0, 0.0)
         # Since when this member has been asking for a read index without getting one, or None. While it is
         # set, requests are repeated even if all reads have timed out, so that a recovery is noticed.

@@ -66,7 +66,7 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
         # `bind_devices` puts them into `root`/dev.
         devices.bind_devices(root=os.path.dirname(dev))
     # The new /dev has a symlink `core` to /proc/kcore, which would dangle on a kernel without that file.
-    # `node.masked` has the paths to mask in every container. It includes /proc/kcore only if that exists.
+    # `node.masked` has the paths that are masked by default. It includes /proc/kcore only if that exists.
     if "/proc/kcore" not in node.masked:
         os.unlink(f"{dev}/core")
     try:
@@ -80,7 +80,7 @@ def stage(node: NodeRootfs, first_id: int = 0) -> None:
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
-        # The user namespace has no such group.
+        # The tty group's gid is not mapped in this user namespace.
         mount("devpts", f"{dev}/pts", "devpts", MS_NOSUID | MS_NOEXEC, devices.DEVPTS_OPTIONS)
 
 
@@ -134,8 +134,8 @@ def _mount_sys(node: NodeRootfs, security: SecuritySettings) -> None:
         # restricted. Such a pod must not get the bind mount of the node's /sys below.
         if security["confined"]:
             raise
-        # A user namespace may mount sysfs only for its own network namespaces.
-        # `node.sysfs` is a read-only copy of /sys, with the sensitive paths masked.
+        # The kernel refuses to mount sysfs if the network namespace does not belong to this user namespace.
+        # So bind-mount the node's /sys, or `node.sysfs`, a read-only copy with the sensitive paths masked.
         mount("/sys" if security["privileged"] else node.sysfs, f"{root}/sys", "", MS_BIND | MS_REC)
         return
     if not security["privileged"]:
@@ -158,6 +158,7 @@ def _mount_etc_files(
     root = node.mount_point
     deferred = []
     etc_is_plain_directory = "/etc" not in volumes and _has_type(stat.S_IFDIR, f"{root}/etc")
+    # The pod's files for a container that runs an image. ETC_FILES are hosts, hostname and resolv.conf.
     node_path_by_container_path = pod.files_of_images()
     for path, source in node_path_by_container_path.items():
         if path in volumes:

@@ -1,7 +1,7 @@
 """The rules of the pod garbage collector: which pods are abandoned, and which finished pods are surplus.
 
 A pod is finished if its phase is Succeeded or Failed. It is abandoned if no agent (a node's daemon, like the
-kubelet) will ever finish it: its node does not exist, or it is terminating and was never scheduled. The
+kubelet) is responsible for it: its node does not exist, or it is terminating and was never scheduled. The
 controller in `garbage_collection/pod_garbage_collector.py` calls these functions.
 
 Source: Kubernetes' pkg/controller/podgc.
@@ -32,10 +32,10 @@ def garbage_reason(pod: core.Pod, node_exists: bool) -> str | None:
 
 
 def _describe_missing_node(pod: core.Pod) -> str:
-    return "does not exist" if _names_its_node(pod) else "no longer exists"
+    return "does not exist" if _was_created_with_node_name(pod) else "no longer exists"
 
 
-def _names_its_node(pod: core.Pod) -> bool:
+def _was_created_with_node_name(pod: core.Pod) -> bool:
     """Whether the pod was created with its nodeName set, instead of being scheduled.
 
     This is inferred from its status: the scheduler would have added a condition, and an agent a startTime.
@@ -48,7 +48,7 @@ def waits_for_node_until_ns(pod: core.Pod) -> int:
 
     A manifest may name a node that is just joining.
     """
-    is_kept = pod.spec.nodeName and _names_its_node(pod) and not is_deleting(pod)
+    is_kept = pod.spec.nodeName and _was_created_with_node_name(pod) and not is_deleting(pod)
     return ns_of(pod.metadata.creationTimestamp) + UNKNOWN_NODE_SECONDS * NS_PER_SECOND if is_kept else 0
 
 
