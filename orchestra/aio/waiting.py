@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 async def first_of(*waits: Awaitable[object]) -> None:
-    """Waits until any of the awaitables finishes, and cancels the others. Raises its exception, if any."""
+    """Waits until any one awaitable finishes, and cancels the rest. Raises that one's exception, if any."""
     tasks = [asyncio.ensure_future(wait) for wait in waits]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -1,10 +1,10 @@
 """Decides whether and when a master splits into several processes, and runs the control plane accordingly.
 
-A master is Orchestra's server: it has the key-value store, the API, and the "control plane". Here that means
-the scheduler, the controllers, and the code that talks to the node agents (Orchestra's kubelets). A master
-that stays one process runs all of these itself. A master that splits keeps the store, and starts child
-processes for the control plane and the API. With `--processes=auto`, the number of processes follows from the
-machine's resources, and the split waits until the number of nodes reaches the setting `split_nodes`.
+A master is Orchestra's server. It has three parts: the key-value store, the API, and the "control plane". In
+this file, the control plane is only the scheduler, the controllers, and the code that talks to the node
+agents (Orchestra's kubelets). A master that splits keeps the store in its own process, and starts child
+processes for the other two parts. With `--processes=auto`, the number of processes follows from the machine's
+resources, and the split waits until the number of nodes reaches the setting `split_nodes`.
 
 `run.py` starts `run_control_plane`. See docs/processes.md.
 
@@ -50,20 +50,22 @@ class MachineResources(NamedTuple):
 
 
 def process_count_for(machine: MachineResources) -> int:
-    """Returns how many processes the master of a large cluster should run as."""
+    """Returns the number of processes into which a master on this machine splits, or 1 if it should not."""
     # One process's share of the memory is left for the rest of the machine.
     count = min(int(machine.cores), machine.memory_bytes // _BYTES_PER_PROCESS - 1, _PROCESSES_MAX)
     return count if machine.cores >= _CORES_MIN and count >= _PROCESSES_MIN else 1
 
 
-def machine_resources(cgroups: Path = _CGROUPS, own: Path = Path("/proc/self/cgroup")) -> MachineResources:
+def machine_resources(
+    cgroups: Path = _CGROUPS, proc_cgroup: Path = Path("/proc/self/cgroup")
+) -> MachineResources:
     """Returns the machine's cores and memory, limited by this process's CPU affinity and cgroups."""
     cores: list[float] = [len(os.sched_getaffinity(0))]
     memory = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     lines = []
     with contextlib.suppress(OSError):
         # A cgroup's name may have spaces, and bytes that are not UTF-8.
-        lines = os.fsdecode(own.read_bytes()).split("\n")
+        lines = os.fsdecode(proc_cgroup.read_bytes()).split("\n")
     for line in filter(None, lines):
         # A line is ID:CONTROLLERS:PATH.
         controllers, _, path = line.partition(":")[2].partition(":")

@@ -9,8 +9,8 @@ image. Its container gets /app from the image, and all other files, such as Pyth
 
 The base class `NodeImages` provides `_layout` (the image store's folders), `_puller` (the child process that
 downloads images), `_pulls` (the pulls in progress), `_find` (the local record for an image name),
-`_is_outdated` (whether a tag has moved since it was pulled) and `_masters` (their addresses and the node's
-TLS files).
+`_is_outdated` (whether a tag has moved since it was pulled) and `_masters` (returns the masters' addresses,
+and the TLS files with which the node connects to them).
 """
 
 import asyncio
@@ -78,8 +78,8 @@ class ClusterImages(NodeImages):
         """
         # An image's `id` is REPOSITORY@DIGEST, and `used_ns` is the Unix time of its last pull or use.
         listed = sorted(self.list_images(), key=lambda each: -each.used_ns)
-        # `largest` becomes Node.status.images. `shared` has the images that peers may download, at most
-        # SHARED_IMAGES_MAX of the most recently used.
+        # The report's field `largest` becomes Node.status.images. Its field `shared` lists the images that
+        # peers may download: the most recently used ones from the masters' registry.
         report = wire.ImageReport(
             largest=largest_images(
                 core.ContainerImage(names=[each.id, *each.names], sizeBytes=each.size_bytes)
@@ -137,7 +137,7 @@ class ClusterImages(NodeImages):
                     tls_files=list(tls_files),
                     # Ask only the masters' registry.
                     only_masters=True,
-                    # With True, the puller would report every image but a pushed folder as missing.
+                    # Resolve the name whether or not the image is a pushed folder.
                     only_folders=False,
                 ) as job,
             ):

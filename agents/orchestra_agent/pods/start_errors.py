@@ -28,12 +28,12 @@ def explain_start_error(error: RuntimeFailure, command: Sequence[str], *, in_ima
     """Returns the message for a failed start.
 
     `command` is the program with its arguments. `error.stage` names the step of the start that has failed.
-    `in_image` tells whether the container has an image. Unlike Kubernetes, Orchestra allows a container
-    without one, which runs a program that is installed on the node.
+    `in_image` is true if the command is looked up in the container's image. Unlike Kubernetes, Orchestra also
+    allows a container without an image, which runs a program that is installed on the node.
     """
     if error.stage == "working directory" and error.errno == errno.ENOENT:
-        # A missing working directory is normally created in the container's writable layer. So this happens
-        # only on a node that cannot isolate containers, and runs their commands as ordinary processes.
+        # The runtime creates a missing working directory in the container's writable layer. This error means
+        # that there is no such layer: the node cannot isolate containers, and runs ordinary processes.
         return f"{error.stage}: {error} (create it on the node, or use a volume)"
     if error.stage != "exec":
         return f"{error.stage}: {error}" if error.stage else str(error)

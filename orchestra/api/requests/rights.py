@@ -17,8 +17,9 @@ def object_attributes(verb: str, kind: Kind, namespace: str, name: str, subresou
 def selection_attributes(verb: str, kind: Kind, namespace: str, field_selector: str) -> Attributes:
     """Returns the attributes of a request for a collection, including what its field selector requires.
 
-    They get the metadata.name and the spec.nodeName that the selector requires, as `name` and `node`.
-    A caller may be allowed to list one name, or one node's pods, without being allowed to list everything.
+    If the selector requires a metadata.name or a spec.nodeName, these become the attributes `name` and
+    `node`. A caller may be allowed to list one name, or one node's pods, but not everything.
+
     Raises: BadRequest for a malformed selector.
     """
     if not field_selector:

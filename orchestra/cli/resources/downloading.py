@@ -18,7 +18,7 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
     max_redirections = 10
 
     def redirect_request(self, req: Any, fp: Any, code: int, msg: str, headers: Any, newurl: str) -> Any:
-        # Unless it is closed, urllib reads the redirect response's whole body, however long it is.
+        # Close the redirect response. Otherwise urllib would read its whole body, however long it is.
         fp.close()
         if (scheme := newurl.partition(":")[0].lower()) not in ("https", req.type):
             raise URLError(f"the server redirects from {req.type} to {scheme}")

@@ -41,12 +41,12 @@ from orchestra.store.informer import Informer
 
 log = get_logger("agents")
 
-RESTART_SECONDS_MAX: Final = 600
+WAIT_SECONDS_MAX: Final = 600
 
 
 def clamp_wait_seconds(requested_seconds: int) -> int:
     """Returns how long the master waits for an agent that asks for this many seconds to restart or stop."""
-    return min(max(requested_seconds, 0), RESTART_SECONDS_MAX)
+    return min(max(requested_seconds, 0), WAIT_SECONDS_MAX)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,7 +72,7 @@ class Inbox:
     feed: ObjectFeed
     # Notifies an agent when no node routes to its terminating pod any more.
     drain_notifier: DrainNotifier
-    # Receives the nodes' disk measurements.
+    # Receives the size and the free space of the file systems on which nodes create volumes.
     resources: ResourceFeed
     # Receives the status of the nodes' HTTP proxies, which serve the routes of Ingresses and Gateways.
     routes: RouteFeed
@@ -119,8 +119,8 @@ class Inbox:
             self.liveness.mark_leaving(node)
             if goodbye.restarting:
                 session.restarting_seconds = clamp_wait_seconds(goodbye.restart_seconds)
-                # If `attended` is true, the spawner will contact this master during the restart, to confirm
-                # that the pods still run. If it then does not, the whole machine has gone down.
+                # `spawner_calls` means that the spawner is expected to contact this master during the
+                # restart, to confirm that the pods still run. If it does not, the machine has gone down.
                 session.spawner_calls = goodbye.attended
         elif kind == "leaving":
             # Unlike "goodbye", this message is about the whole machine.
@@ -202,7 +202,7 @@ class Inbox:
         """
         if not session.synced:
             session.synced = True
-            # Only a limited number of agents may be registering at once. The next one can now begin.
+            # Only a limited number of agents may be between Register and this point. Let the next one begin.
             session.registration_slot.release()
             now_ns = self.clock.monotonic_ns()
             self.crash_detector.agent_synced(session.node)
@@ -211,7 +211,7 @@ class Inbox:
             # From now on, the pod statuses that the agent reports are stored.
             session.pod_reports.begin()
             self._renew_lease(session)
-        # This records the agent's version, and returns the terminating pods to which no node routes any more.
+        # This records `endpoints_version`, and returns the terminating pods to which no node routes any more.
         drained_pods = self.drain_notifier.drains.applied(session.node, endpoints_version)
         self.drain_notifier.notify(drained_pods)
 

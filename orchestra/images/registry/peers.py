@@ -1,8 +1,8 @@
 """Copies the blobs and manifests ("pieces") of the built-in image registry between masters.
 
-The masters are the control plane servers. `pieces.py` uses this client, which calls them at /v2/_pieces/.
-That is no repository's path, because a repository's name cannot begin with an underscore. A "session" is the
-HTTP client for one master's address.
+The masters are the control plane servers. This module is the HTTP client for their endpoint /v2/_pieces/, and
+`pieces.py` uses it. That path cannot collide with a repository, whose name cannot begin with an underscore. A
+"session" makes the requests to one master's address.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from orchestra.images.registry.disk import RegistryDisk
 MASTER_NAME_HEADER: Final = "Orchestra-Master"
 # The time limit of an upload to one master, to which one second is added for each MiB.
 _UPLOAD_SECONDS: Final = 20
-# The scope for a registry bearer token. It is empty, because requests between masters need no such token.
+# The `scope` argument of a request: the access to ask a registry's token server for. Masters need none.
 _NO_SCOPE: Final = ""
 
 

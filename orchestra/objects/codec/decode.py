@@ -90,7 +90,7 @@ def decode(message_type: type[M], data: Any, *, strict: bool = True, null_items:
 def from_json(
     message_type: type[M], data: Any, *, path: str = "", strict: bool = True, null_items: bool = False
 ) -> tuple[M, list[Violation]]:
-    """Like decode(), but returns the problems as Violations. `path` is put before each of their paths."""
+    """Like decode(), but returns Violations (Kubernetes' StatusCauses), with `path` put before each path."""
     decoded = decode(message_type, data, strict=strict, null_items=null_items)
     return decoded.message, [problem.violation(path) for problem in decoded.problems]
 
@@ -335,11 +335,13 @@ def _read_bytes(value: Any, field: Field) -> bytes:
     try:
         return b64decode(value, validate=True)
     except (TypeError, ValueError):
+        # The only sensitive field of type bytes is a Secret's `data`.
         hint = ": plain text goes under stringData" if field.sensitive else ""
         raise _InvalidValue(f"expected a string in base64, got {describe_value(value)}{hint}") from None
 
 
 def _read_enum(value: Any, field: Field) -> int:
+    """Converts the name of a protobuf enum value to its number. Kubernetes' own types have no such fields."""
     if field.enum is not None and isinstance(value, str) and value in field.enum.values_by_name:
         return int(field.enum.values_by_name[value].number)
     names = ", ".join(field.enum.values_by_name) if field.enum is not None else ""

@@ -4,7 +4,7 @@
 name. The field name "" describes the message itself. A node's "agent" is its daemon, like the kubelet.
 
 `ShardInfo` belongs to Kubernetes' sharded lists, in which a client requests only the subset of the objects (a
-"shard") that a selector picks. Orchestra has the message for compatibility, and never sets it.
+"shard") that a selector picks. Orchestra defines the message only for compatibility: its lists never have it.
 """
 
 from collections.abc import Mapping

@@ -1,8 +1,8 @@
 """The built-in kinds (POD, DEPLOYMENT, ...), and functions that find a kind by name, number or object.
 
-Nearly every module imports this one, so it has only the kinds' names. The rules of a kind (defaults,
-validation and so on) are called its strategy, and are in `orchestra.objects.strategies`. A kind's protobuf
-message class is imported when it is first needed, so that looking up names is cheap.
+Nearly every module imports this one, so it must load quickly. It has only names and a few flags, and imports
+a kind's protobuf message class when that is first needed. The rules of a kind (defaults, validation and so
+on) are called its strategy, and are in `orchestra.objects.strategies`.
 
 `api.Kind` and `api.Object` below belong to Orchestra's own gRPC API: an enum of the kinds, and a oneof with a
 field for each kind. The submodule `resources` has the API versions in which a kind is served. The submodule
@@ -79,7 +79,7 @@ else:
     ObjectOrAnyT = TypeVar("ObjectOrAnyT")
 
 
-# The prefix of all objects' keys in the store: the cluster's key-value database, which has the role of etcd.
+# The prefix of all objects' keys in the store (the cluster's key-value database), as in Kubernetes' etcd.
 REGISTRY = "/registry/"
 # These kinds belong to the core group, but their messages are in `orchestra.pb.storage`.
 _IN_STORAGE_MODULE = ("PersistentVolume", "PersistentVolumeClaim")
@@ -185,8 +185,9 @@ class AddedKind(Kind["custom.CustomObject"]):
 
     It stores the group, kind, plural and scope, but no version or schema, so the instance stays valid when
     the definition's versions change. Its `api_version` lacks the version, as in "example.com/".
-    The objects are CustomObject messages, each with its own apiVersion. Their store keys include the API
-    group.
+
+    Its objects are CustomObject messages. Each has its own apiVersion, and also the kind's plural and scope,
+    from which `kind_of` finds this instance.
     """
 
     is_built_in = False
@@ -422,7 +423,7 @@ def kind_of(obj: ObjectT) -> Kind[ObjectT]:
     """Returns the kind of an object.
 
     A custom object has one of two classes. In a master it is a CustomObject message, from whose fields the
-    kind is looked up. In a client it is a `ParsedObject` (`served.py`), whose `custom_kind` is the kind.
+    kind is looked up. In a client it is a `served.ParsedObject`, whose attribute `custom_kind` is the kind.
 
     Raises: KeyError for a message that is only a part of an object, such as a PodSpec.
     """

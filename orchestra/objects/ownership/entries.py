@@ -78,7 +78,7 @@ def from_messages(messages: Iterable[meta.ManagedFieldsEntry]) -> Entries:
 
 
 def to_message(owner: Owner, entry: ManagedEntry) -> meta.ManagedFieldsEntry:
-    """Converts an entry to a ManagedFieldsEntry, without `time`: `packing.py` stores that uncompressed."""
+    """Converts an entry to a ManagedFieldsEntry. `time` is left unset, because it is stored separately."""
     return meta.ManagedFieldsEntry(
         manager=owner.manager or None,
         operation=owner.operation,
@@ -107,7 +107,8 @@ def release_changed_fields(
     `changes_in(api_version)` returns the fields that the write changes, with their paths in that API version.
     It returns None if the version is no longer served, and the entries of that version are then dropped.
 
-    Returns the remaining entries, and the conflicts: for each owner, its fields that the write changes.
+    Returns the remaining entries, and the conflicts: for each owner, its fields that the write adds or gives
+    another value. Removing a field is no conflict.
     """
     kept: Entries = {}
     conflicts: dict[Owner, FieldSet] = {}
@@ -115,7 +116,6 @@ def release_changed_fields(
         changes = changes_in(entry.api_version)
         if changes is None:
             continue
-        # `written` has the fields that the write adds or gives another value.
         taken = field_sets.intersection(changes.written, entry.fields)
         if taken:
             conflicts[owner] = taken

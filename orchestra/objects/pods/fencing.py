@@ -14,7 +14,7 @@ The StatefulSet controller gives its pods the annotation AT_MOST_ONE, which has 
   if its agent cannot reach a master. It is replaced only after the agent has reported its termination.
 - "false": the pod is not fenced.
 
-Only a deletion with a grace period of 0, such as `delete --force`, bypasses fencing.
+A deletion that explicitly sets the grace period to 0, such as `delete --force`, bypasses fencing.
 """
 
 from typing import Final
@@ -28,7 +28,7 @@ PINNED: Final = "pinned"
 LEASE_MS: Final = 30_000
 # How much faster the master's clock may run than the agent's.
 _CLOCK_DRIFT_PERCENT: Final = 2
-# The time that the agent gets to kill the pods.
+# The time that the agent may take to kill the pods after its lease has expired.
 _KILL_MARGIN_NS: Final = 2_000_000_000
 
 

@@ -35,6 +35,7 @@ def resolve_field_path(node: SchemaNode, text: str, *, brackets: bool = True) ->
         child = node.child(name)
         if child is None:
             raise ValueError("does not refer to a valid field")
+        # A schema that has children but no `properties` describes a map with arbitrary keys.
         is_map = not node.properties
         steps.append(MapKey(name) if is_map else name)
         node = child

@@ -1,6 +1,6 @@
 """Small validation helpers for webhooks, autoscalers, FlowSchemas, CustomResourceDefinitions and the like.
 
-The functions `*_problem` and `names.dns_*` return an error message, or None if the text is valid.
+The functions `*_problem` here, and `dns_*` in `names`, return an error message, or None for a valid text.
 `FieldErrors` collects the errors of an object, each with the path of its field.
 """
 

@@ -9,8 +9,8 @@ A key file is a `MasterKeys` message. There are two sorts:
 
 - A master (control plane server) keeps its own in its data directory, under the name NAME ("master.keys").
   Besides the keyring, it has the master's private key and a copy of the Trust record.
-- A backup's has only the keyring. So that it also has the CAs' certificates, `export_keyring` returns a
-  keyring whose field `authorities` is copied from the Trust record.
+- A backup's key file has only the field `keyring`. The CAs' certificates are stored inside that field:
+  `export_keyring` copies them from the Trust record to `keyring.authorities`.
 
 The `orchestra snapshot` commands call this module, and so do masters when they test a backup by restoring it.
 All functions do blocking I/O.
@@ -78,7 +78,7 @@ def read_trust(store: KvStateMachine) -> pb.Trust | None:
 def restored_keys(store: KvStateMachine, path: Path | None) -> pb.MasterKeys | None:
     """Returns the keys of a master that is restored from a backup, or None for an open cluster.
 
-    Raises: OrchestraError unless the file at `path` has the backup's keyring, or a later one.
+    Raises: OrchestraError if the backup needs a keyring, and `path` has neither that one nor a later version.
     """
     if (trust := read_trust(store)) is None:
         return None

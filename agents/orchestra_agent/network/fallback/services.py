@@ -14,18 +14,20 @@ A *place* (`ProxyPort`) is a (port, protocol, host) to listen at, and a *route* 
 A Service's *plan* (`addresses.py`) lists the places that clients should connect to (`advertised`), and those
 at which the proxy listens. If the proxy cannot use a Service's own port, as when another program has it, that
 port is *ceded*, and a substitute port is chosen. A Service's *assignment* is what is saved across restarts:
-its address, its number of ports, and its ceded and substitute ports. The agent's *block* is the range
-127.N.0.0/16 that it has reserved for Services. Orchestra can scale an idle workload to zero, and start it
-again at the next connection. Its pods are then said to *sleep*.
+its address, its ceded and substitute ports, and how many ports it counts toward the limit PORTS_MAX. The
+agent's *block* is the range 127.N.0.0/16 that it has reserved for Services. Orchestra can scale an idle
+workload to zero, and start it again at the next connection. Its pods are then said to *sleep*.
 
 While the proxy listens on a port at any loopback address, no pod on the host's network can bind that port at
-0.0.0.0. So the proxy leaves a port free for a pod in two cases. Either an agent on this machine (there may be
-several) has requested the port before starting the pod, or the pod is a local endpoint of the Service with
-the same port number as the Service. The plan's `waits_for_pod` is true from then until the pod binds the
-port, or the request expires.
+0.0.0.0. So the proxy leaves a port free, and the plan's `waits_for_pod` is true, until a pod has bound it:
 
-The proxy's `catalog` is the node's copy of all Services and EndpointSlices. `set_router` gives the proxy the
-function that computes a Service's routes, `reroute` marks one Service as changed, and `sync` applies changes.
+- if an agent on this machine (there may be several) has requested the port before starting the pod. Such a
+  request expires after _KEEP_FREE_SECONDS.
+- if the pod is an endpoint of the Service on this machine, with the same port number as the Service.
+
+The proxy (`NodePortProxy`) serves both node ports and loopback addresses. Its `catalog` is the node's copy of
+all Services and EndpointSlices. `set_router` gives the proxy the function that computes a Service's routes,
+`reroute` marks one Service as changed, and `sync` applies changes.
 """
 
 import asyncio
@@ -65,6 +67,7 @@ from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 # How long a requested port is kept free for a pod, and how often to check whether the pod has bound it.
 _KEEP_FREE_SECONDS: Final = 60.0
 _POLL_INTERVAL_S: Final = 0.25
+# The most /etc/hosts entries for all headless Services together.
 _HEADLESS_NAMES_MAX: Final = 1024
 # The messages of Events. Each continues a sentence such as "node NAME has no pod network: it ...".
 _NO_ROOM: Final = f"serves at most {PORTS_MAX} ports at loopback addresses, and has no room for this Service"
@@ -85,10 +88,12 @@ _POD_NOT_LISTENING: Final = (
 class LoopbackServices:
     """Supplies the proxy's routes on a node whose pod network is missing or hidden, until `close`.
 
-    `record` records an Event about a Service. `save` takes a function that encodes the state to persist, and
-    `stored` is that state from before the agent's restart. Without stored state, a hash of `seed` chooses the
-    block, so the agents of a machine pass different seeds. `idle` means that no container is running on the
-    node. No pod can then be using the stored substitute ports, so they are discarded. Raises: OSError.
+    `record` records an Event about a Service. `save` persists the assignments, and is passed a function that
+    returns them as bytes. `stored` is those bytes from before the agent's restart. If it is empty, a hash of
+    `seed` chooses the block, so the agents of a machine pass different seeds. `idle` means that no container
+    runs on the node. No pod can then be using the stored substitute ports, so they are discarded.
+
+    Raises: OSError.
     """
 
     def __init__(
@@ -239,7 +244,7 @@ class LoopbackServices:
             return ""
         if not self._plans[key].waits_for_pod:
             return _PROXY_BYPASSED
-        is_awaited = any(is_same_port(place, own) for place in self._awaited for own, _ in unserved)
+        is_awaited = any(is_same_port(awaited, place) for awaited in self._awaited for place, _ in unserved)
         return "" if is_awaited else _POD_NOT_LISTENING
 
     def _reachable_headless_names(self, key: ServiceKey, entries: list[HostsEntry]) -> list[HostsEntry]:
@@ -308,7 +313,7 @@ class LoopbackServices:
         """Stops listening on a port number, at every loopback address, because a pod is about to bind it."""
         self._awaited[place] = asyncio.get_running_loop().time() + _KEEP_FREE_SECONDS
         self._needs_poll.set()
-        await self._reroute(lambda plan: any(is_same_port(own, place) for own, _ in plan.listening))
+        await self._reroute(lambda plan: any(is_same_port(served, place) for served, _ in plan.listening))
 
     async def _poll_awaited_ports(self) -> None:
         """Recomputes the plans that wait for a pod to listen on one of their ports.
@@ -335,8 +340,8 @@ class LoopbackServices:
 def _can_reach_pods_of(node_address: str) -> bool:
     """Returns whether the proxy can reach another node's pods through this node's hidden pod network.
 
-    That needs a VXLAN tunnel to other machines, unless the other node runs on this machine. `tunnel_source`
-    is the tunnel's source address, or None if there is no tunnel.
+    That needs a VXLAN tunnel, unless the other node has a loopback address and thus runs on this machine.
+    `tunnel_source` is the tunnel's source address, or None if there is no tunnel.
     """
     return bool(netns.pod_network.internal_ranges) and (
         netns.pod_network.tunnel_source is not None or node_address.startswith("127.")

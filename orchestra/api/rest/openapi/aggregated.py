@@ -4,9 +4,8 @@ Orchestra's API server merges the result into its own /openapi/v2. kubectl and h
 if it has a single error, so only what is known to be well-formed is copied. A malformed schema is copied
 without its type, and so accepts every value.
 
-`orchestra.api.rest.aggregation.documents` calls this module in a thread. It does no I/O.
-
-The type `Json` is a decoded JSON object.
+`orchestra.api.rest.aggregation.documents` downloads the document, and calls `extract_api` in a thread. The
+type `Json` is a decoded JSON object.
 """
 
 from collections.abc import Iterator
@@ -18,9 +17,9 @@ from orchestra.objects.aggregation import parse_json_object
 
 _REFERENCE: Final = "#/definitions/"
 _DEPTH_MAX: Final = 32
-# A "node" is one schema, property, parameter or response. After this many nodes of one definition or path,
-# its remaining schemas lose their type, and its remaining parameters and responses are dropped. The limit
-# exists because the API server's event loop is blocked while it encodes one definition or path as a whole.
+# A "node" is an element of the document: a schema, property, parameter or response. After this many nodes of
+# one definition or path, its remaining schemas lose their type, and its remaining parameters and responses
+# are dropped. The API server encodes each definition or path in one call, which blocks its event loop.
 _NODES_MAX: Final = 2000
 # The most items that are copied from a list.
 _ITEMS_MAX: Final = 1000

@@ -26,8 +26,8 @@ class TagFeed:
         # This yields the record of every existing tag, and then each change.
         async for key, record in image_records.follow(self._store, image_records.TAGS):
             if record is None:
-                # The tag was deleted, so remove it from the table. The update is empty because agents are not
-                # told of this: nodes keep the image that they have cached under this tag.
+                # The tag was deleted, so remove it from the table. An empty `update` sends the agents
+                # nothing: nodes keep the image that they have cached under this tag.
                 self._rounds.remove(key, update=b"")
                 continue
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)

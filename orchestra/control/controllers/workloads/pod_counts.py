@@ -2,7 +2,7 @@
 
 To save memory, the informer keeps many pods as bytes, and decodes them when they are read. With these counts,
 the ReplicaSet controller can replace one pod of a large ReplicaSet without decoding all the others. A pod is
-*active* if it has neither finished nor been deleted.
+*active* if it has not finished, and has no deletionTimestamp.
 
 The informer's index BY_CONTROLLER lists pods by the uid in their controller ownerReference, which
 `controller_uids` returns.
@@ -16,7 +16,7 @@ from orchestra.objects.pods.labels import labels_of
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, Informer, controller_uids
 
-# The name of the index of pods by their controller's uid together with their labels.
+# The name of the index that groups pods that are alike: they have the same controller and the same labels.
 _BY_OWNER_AND_LABELS: Final = "alike"
 # The name of the index of pods that are inactive or not ready. A key is one of the two prefixes below,
 # followed by the uid of the pod's controller.
@@ -45,7 +45,7 @@ class PodCounter:
 
     def __init__(self, pods: Informer[core.Pod]) -> None:
         self._pods = pods
-        # `of_metadata` tells the informer that the keys can change only when a pod's metadata does.
+        # With `of_metadata`, the informer may assume that a pod's keys depend only on its metadata.
         pods.add_index(_BY_OWNER_AND_LABELS, _owner_and_labels_keys, of_metadata=True)
         pods.add_index(_NOT_SERVING, _not_serving_keys)
 

@@ -7,7 +7,7 @@ number, which is its position in these masks, and `node.bit` is the mask of that
 
 A "shape" (PodShape) has the fields of a pod that affect scheduling. There are three kinds of filters:
 
-- Node filters read only the Node object.
+- Node filters read only the Node object. A check that the node can reach the pod's volumes follows them.
 - Inter-pod filters check affinity and topology spread. For each rule they return an Exclusion, which has the
   nodes that the rule forbids. `Candidates` has the nodes that pass these first two kinds of filters.
 - Capacity filters check resources and host ports, and run only on demand. `candidates.find_node` searches a
@@ -113,7 +113,7 @@ class SchedulingCycle:
     def best_nodes(self, shape: PodShape) -> list[NodeView]:
         """Returns all feasible nodes that tie for the highest score."""
         tied = BestNodeSearch(self._candidates(shape), finds_ties=True).tied
-        # The search also counts nodes without room as tied.
+        # `tied` may include nodes without room for the pod, so leave those out.
         return [node for node in self.nodes_of(tied) if not shortages(shape, node)]
 
     def nodes_of(self, nodes: NodeSet) -> Iterator[NodeView]:
@@ -141,7 +141,7 @@ class SchedulingCycle:
             # the key must have every field of the shape that a node filter reads. Orchestra's nodes differ in
             # their abilities, so it has more node filters than Kubernetes. They read these fields:
             # - `isolation`: the features that the pod needs from the container runtime, such as "privileged".
-            # - `needs_pod_network`: set if the pod cannot run on a node that offers only the host's network.
+            # - `needs_pod_network`: set if the pod cannot run on a node that gives pods no IPs of their own.
             # - `policy`: the name of a NetworkPolicy that selects the pod. Not every node can enforce one.
             needs = shape.isolation, shape.needs_pod_network, shape.policy
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs

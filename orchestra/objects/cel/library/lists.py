@@ -17,8 +17,8 @@ from orchestra.objects.cel.library.overloads import A, Function, Overload, funct
 from orchestra.objects.cel.types import BOOL, DOUBLE, DURATION, INT, UINT, list_of
 from orchestra.objects.cel.values import NUMBER_KINDS, Duration, Uint, contains, index_of, kind_of
 
-# COMPARABLE has the CEL types whose values can be ordered with `<`. A "kind" is the name of a CEL type:
-# `value_kind` gives it for a type, and `kind_of` for a value.
+# COMPARABLE has the CEL types whose values can be ordered with `<`. A "kind" is the name of a CEL type, such
+# as "int". It is a type's attribute `value_kind`, and the result of `kind_of(value)`.
 _COMPARABLE_KINDS: Final = frozenset(of_type.value_kind for of_type in COMPARABLE)
 # The item types that `sum` accepts, each with the sum of an empty list.
 _ZEROS: Final = {INT: 0, UINT: Uint(0), DOUBLE: 0.0, DURATION: Duration(0)}

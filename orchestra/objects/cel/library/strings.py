@@ -119,7 +119,7 @@ def _find_all(run: EvalRun, text: str, source: str, limit: int = -1) -> list[str
     pattern = _prepare_search(run, text, source)
     matches = []
     for match in islice(pattern.find_all(text), None if limit < 0 else min(limit, len(text) + 1)):
-        # Each match may have looked at the whole rest of the text.
+        # Finding one match may scan the rest of the text. 1024 characters are one unit of work.
         run.charge_work(8 + (len(text) >> 10))
         matches.append(match)
     return matches

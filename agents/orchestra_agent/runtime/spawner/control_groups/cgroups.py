@@ -204,11 +204,11 @@ class Cgroups(Serializable):
                 device_rules.attach_program(self._path("", group), rules)
             elif self._devices and may_share and tuple(rules) == device_rules.DEFAULT:
                 # Only the first such container creates the shared cgroup and writes its rules.
-                device_rules.make_once(f"{self._devices}/{_DEFAULT_DEVICES}", rules)
+                device_rules.ensure_v1_cgroup(f"{self._devices}/{_DEFAULT_DEVICES}", rules)
                 self._share_devices.add(group)
             elif self._devices:
                 cgroupfs.make(f"{self._devices}/{group}")
-                device_rules.write_list(f"{self._devices}/{group}", rules)
+                device_rules.write_v1_rules(f"{self._devices}/{group}", rules)
         except OSError:
             # The agent is not root, or the kernel lacks BPF programs for cgroups.
             return False

@@ -108,7 +108,7 @@ def _rules_for(path: str, disk_access: str) -> Iterator[Rule]:
             yield "c", major, minor if each == path or major in _SHARED_MAJORS else ANY, "rwm"
 
 
-def write_list(group: str, rules: Sequence[Rule]) -> None:
+def write_v1_rules(group: str, rules: Sequence[Rule]) -> None:
     """Makes a cgroup v1 deny all devices except those in the rules. Raises: OSError."""
     cgroupfs.write(f"{group}/devices.deny", "a")
     fd = os.open(f"{group}/devices.allow", os.O_WRONLY | os.O_CLOEXEC)
@@ -123,8 +123,8 @@ def write_list(group: str, rules: Sequence[Rule]) -> None:
         os.close(fd)
 
 
-def make_once(group: str, rules: Sequence[Rule]) -> None:
-    """Creates a cgroup v1 with these rules, unless it exists and has rules already.
+def ensure_v1_cgroup(group: str, rules: Sequence[Rule]) -> None:
+    """Creates a cgroup v1 with these rules. Does nothing if it exists and already restricts devices.
 
     All containers that need only the DEFAULT rules can join one cgroup of the devices controller, and each
     start of such a container calls this for that cgroup. Raises: OSError.
@@ -133,7 +133,7 @@ def make_once(group: str, rules: Sequence[Rule]) -> None:
     # The list of a cgroup that allows everything is `a *:* rwm`.
     if not listed or listed.startswith("a"):
         cgroupfs.make(group)
-        write_list(group, rules)
+        write_v1_rules(group, rules)
 
 
 def attach_program(group: str, rules: Sequence[Rule]) -> None:
@@ -162,10 +162,10 @@ def _program(rules: Sequence[Rule]) -> bytes:
         _instruction(_LOAD, _MINOR, source=_CONTEXT, offset=8),
     ]
     for kind, major, minor, access in rules:
-        denied = sum(bit for letter, bit in _ACCESSES.items() if letter not in access)
+        denied_accesses = sum(bit for letter, bit in _ACCESSES.items() if letter not in access)
         checks = [(_JUMP_IF_NOT_EQUAL, _TYPE, _TYPES[kind])]
-        if denied:
-            checks.append((_JUMP_IF_ANY_BIT, _ACCESS, denied))
+        if denied_accesses:
+            checks.append((_JUMP_IF_ANY_BIT, _ACCESS, denied_accesses))
         if major != ANY:
             checks.append((_JUMP_IF_NOT_EQUAL, _MAJOR, major))
         if minor != ANY:
