@@ -10,7 +10,7 @@ to stay small enough for a Raspberry Pi.
 import sys
 
 # Importing `orchestra` makes imports of renamed modules work under their old names (see `orchestra.moved`).
-# The spawner, the helper process that starts containers, must not import it: it is part of this package, but
-# may use only the standard library. It is recognized by `no_site`, since it runs with `python -S`.
+# The spawner, the helper process that starts containers, also runs this file, but may use only the standard
+# library. The spawner runs with `python -S`, which sets `no_site`.
 if not sys.flags.no_site:
     import orchestra  # noqa: F401

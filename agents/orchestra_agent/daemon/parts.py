@@ -72,7 +72,7 @@ class AgentParts:
         self.supervisor = Supervisor(f"agent/{settings.name}")
         # Holds the pod workers, each of which runs one pod.
         self.registry = PodRegistry(self.supervisor)
-        # The host's ports that pods use.
+        # The node's ports that are reserved for pods, such as their hostPorts.
         self.ports = PortReservations(settings.port_range)
         # A userspace proxy for Services. Its `catalog` is the node's copy of all Services and EndpointSlices.
         self.node_port_proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
@@ -159,6 +159,7 @@ class AgentParts:
         # those checks if a pod needs it as a hostPort.
         self.ports.on_host_ports_changed = self.network.health_ports.yield_to
         # The packet holder delays the packets to a Service that is scaled to zero until it has a pod again.
+        # `network.pods.rules` writes the nftables rules of Services, and triggers the packets' release.
         self.scale_to_zero.install_packet_holder(self.network.pods.rules, partial(self.reporter.record, None))
         lease = NodeLease(self.session, runtime, self.registry, lease_ns)
         backoff = BackoffPlan(
@@ -194,8 +195,9 @@ class AgentParts:
         # Restarts containers after the node's IP address has changed.
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease
-        # `spawner_root` is not empty if the spawner (the parent process of all containers) has its own mount
-        # namespace. Containers then get their volumes by bind mounts.
+        # `spawner_root` is a path prefix that leads into the mount namespace of the spawner, the parent
+        # process of all containers. It is "" if the spawner shares the agent's mount namespace. Otherwise
+        # containers get their volumes by bind mounts.
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
         self.provisioner = VolumeProvisioner(
             settings.name, self.context.volumes, folders, self.session.outbox.report_volume
@@ -209,6 +211,7 @@ class AgentParts:
         )
         # Starts and stops pods as the master's updates demand, and passes Services on to the network.
         self.updates = UpdateHandler(self.context, self.registry, self.network, self.session.outbox.report)
+        # The node serves Ingresses and Gateways with HAProxy, which runs in a static pod.
         self.ingress = IngressLoader(
             self.context,
             self.registry,
@@ -217,8 +220,7 @@ class AgentParts:
             self.session.outbox,
             self.scale_to_zero,
         )
-        # The node runs HAProxy in a static pod to serve Ingresses. This callback writes HAProxy's
-        # configuration before each start of its container.
+        # This callback writes HAProxy's configuration before each start of its container.
         self.context.prepare_proxy = self.ingress.prepare
         # `updates.stored(uid)` returns a pod that was loaded from `self.store` and is not started yet.
         self.static_pods = StaticPodManager(

@@ -65,9 +65,10 @@ class AgentShutdown:
             return True
         await self._flush()
         # The spawner sends the death notice only if a container is running. It then keeps that RPC open until
-        # a new agent has started. `stays_open` is false if the spawner or the master is too old for that.
+        # a new agent has started, to show that the node is alive. `stays_open` is false if the spawner or the
+        # master is too old for that.
         spawner_stays_connected = self.death_notice.stays_open and self._is_any_running()
-        # With `attended`, the master monitors that RPC, and treats the node as unreachable if the RPC breaks.
+        # `attended` tells the master to expect that RPC, and to treat the node as unreachable if it breaks.
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=spawner_stays_connected)
         if len(self.registry):
             log.warning(
@@ -84,7 +85,8 @@ class AgentShutdown:
         # The last `critical_s` of the total `seconds` are for stopping pods with a system-critical priority.
         critical_s = self.settings.shutdown_critical_seconds
         seconds = self.settings.shutdown_seconds
-        # Ask the service manager for more time before it kills this process.
+        # Ask the service manager for more time before it kills this process. Even if moving the pods uses up
+        # all of `seconds`, the critical pods still get `critical_s` afterwards.
         notify.extend_stop_timeout(seconds + critical_s)
         has_move_begun = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
         left_s = seconds - critical_s - (loop.time() - began)

@@ -86,7 +86,7 @@ def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
 
 def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[str, str]) -> dict[str, str]:
     """Returns the node's labels. `cgroup_version` is 0 without cgroups. `user_labels` override the others."""
-    # The CPU platform, the Python version and the C library that programs must be built for to run here.
+    # The CPU architecture, Python version and C library that programs must be built for to run here.
     build_target = own_target()
     found = {
         "kubernetes.io/hostname": name,
@@ -100,12 +100,13 @@ def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[
         "orchestra.dev/cgroups": f"v{cgroup_version}" if cgroup_version else "none",
     }
     if build_target.platform.variant:
-        # The version of 32-bit Arm, such as v7.
+        # The label for the version of 32-bit Arm, such as v7.
         found[VARIANT] = build_target.platform.variant
-    # If an ordinary user has started the agent, a label has that user's uid. `host_uid` is 0 for root.
+    # `host_uid` is 0 for root. A rootless agent labels its node with the uid of the user who started it.
     if user := user_ids.host_uid():
         found[USER_LABEL] = str(user)
-    # If such an agent runs in a user namespace, containers can run only as the `count` uids mapped there.
+    # `count` is how many uids a rootless agent's user namespace maps, or 0 if the agent has no such
+    # namespace. Containers can run only as the mapped uids.
     if user_ids.agent_namespace.count:
         found[IDS_LABEL] = str(user_ids.agent_namespace.count)
     if board := label_value(model()):
@@ -130,7 +131,7 @@ def isolation_condition(isolation: str, now_ns: int) -> core.NodeCondition:
 
 
 def addresses(name: str, address: str) -> list[core.NodeAddress]:
-    """The addresses for the Node object."""
+    """Returns the Node's status.addresses."""
     return [
         core.NodeAddress(type="InternalIP", address=address),
         core.NodeAddress(type="Hostname", address=name),

@@ -29,7 +29,7 @@ class AuthService:
     """Implements the Auth service. Its methods raise EtcdError.
 
     `headers` builds etcd's response headers. `gate` is the master's authenticator, or None if the server has
-    no access control. `gate.keys` also has the cluster's security settings.
+    no access control. `gate.keys` is the master's copy of the cluster's keys and security settings.
     """
 
     def __init__(self, headers: HeaderFactory, gate: Gate | None = None) -> None:
@@ -51,6 +51,7 @@ class AuthService:
         return pb.AuthDisableResponse(header=self._headers.at_current_revision())
 
     async def status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
+        # `authRevision` counts the changes to etcd's users and roles. There are none here, so it is constant.
         return pb.AuthStatusResponse(
             header=self._headers.at_current_revision(), enabled=self._is_enabled, authRevision=1
         )

@@ -28,7 +28,7 @@ class StreamsService:
         self._objects = objects
         self._pod_streams = pod_streams
 
-    # The decorator makes the requests arrive as undecoded bytes, so that they can be forwarded.
+    # The decorator makes the requests arrive as bytes, so that they can be passed on without re-encoding.
     @with_encoded_requests
     async def Open(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
         request = _request_in(await anext(requests, b""))
@@ -52,8 +52,8 @@ def _request_in(message: bytes) -> streams.StreamRequest:
         first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is not a StreamInput") from None
-    # `what` is a protobuf oneof with one field for each type of stream. A `use` stream connects to no pod.
-    # While it is open, it keeps Orchestra from scaling a Service's idle workloads to zero.
+    # `what` is a protobuf oneof with one field for each type of stream. The type `use` connects to no pod: a
+    # client holds such a stream open to keep Orchestra from scaling a Service's idle workloads to zero.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
         raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
     return first.open

@@ -1,7 +1,7 @@
 """Paging of gRPC responses, so that each fits into the 4 MiB that gRPC libraries accept by default.
 
-This is for Orchestra's own gRPC API. The methods that use `wants_pages` or `page_of` page only if the request
-has a `limit`, because older clients expect the whole list.
+This is for Orchestra's own gRPC API. `wants_pages` and `page_of` split a list only if the request has a
+`limit`, because older clients expect the whole list.
 """
 
 import zlib
@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from orchestra.aio.rpc.limits import GRPC_DEFAULT_RESPONSE_BYTES_MAX
 from orchestra.base.errors import BadRequest, Expired
 
-# The total size of a page's items. 4096 bytes are left for the continue token and the page's other fields.
+# The limit on the total size of a page's items. It leaves 4096 bytes for the continue token and other fields.
 PAGE_BYTES_MAX: Final = GRPC_DEFAULT_RESPONSE_BYTES_MAX - 4096
 # The most that protobuf adds to an item of a page: tags and lengths.
 ITEM_OVERHEAD_BYTES: Final = 16

@@ -159,8 +159,8 @@ async def _get(session: Session) -> int:
         # Names get their kind as a prefix if the arguments ask for several kinds, as `get all` does.
         _print_tables(session, output, found, kinds, with_kind=selection.has_several_kinds or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
-        # With `as_list`, any number of objects is printed as a List. No empty List is printed if the
-        # arguments name objects and all of those are missing.
+        # `as_list` is true if the command line asks for a list, as `get pods` does. Even 0 or 1 objects are
+        # then printed as a List, unless the arguments name objects and all of those are missing.
         objects = _sorted_by(options.sort_by, _in_requested_versions(session, output, found.objects))
         output.write(session.out, objects, as_list=found.as_list)
     found.raise_failures()

@@ -29,7 +29,7 @@ _INT64: Final = range(-(2**63), 2**63)
 
 
 def content_of(obj: Any) -> dict[str, Any]:
-    """Parses the content of a CustomObject that the server has written. The caller may change the result."""
+    """Parses a CustomObject's content, which must be valid JSON. The caller may change the result."""
     found: dict[str, Any] = large_json.loads(obj.content or b"{}")
     return found
 

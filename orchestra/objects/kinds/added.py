@@ -14,9 +14,9 @@ class KindDefinition:
     """
 
     # The custom kind's group and names, such as example.com and Widget. It is "added" at run time, as opposed
-    # to built in. The same instance is kept when only the versions or schemas change.
+    # to built in. Successive KindDefinitions share one AddedKind if only their versions or schemas differ.
     kind: AddedKind
-    # The versions with `served: true`, if any. A `Resource` describes the kind in one API version.
+    # The versions with `served: true`; there may be none. A `Resource` describes the kind in one API version.
     forms: Sequence[Resource]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, Resource]

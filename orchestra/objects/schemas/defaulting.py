@@ -35,7 +35,7 @@ class Defaulter:
         if type(value) is dict:
             # The name and schema of each property that has a default, or has a descendant with one.
             defaulted = node.properties_with_defaults
-            # Scanning many properties takes time even if it adds nothing, so charge one for every eight.
+            # Scanning many properties takes time even if it adds nothing, so every 8 count as a weight of 1.
             if len(defaulted) > 64:
                 self._spend(len(defaulted) // 8)
             for key, child in defaulted:

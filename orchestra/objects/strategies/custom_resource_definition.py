@@ -4,8 +4,8 @@ A CustomResourceDefinition adds a kind to the API, with its names, versions and 
 `strategy.py` documents each attribute and method of a strategy.
 
 `errors` collects the violations of one object. `check_not_empty`, `errors.check` and `errors.check_required`
-add a violation if a value is invalid, and return True if it is valid. The last two take a syntax check, such
-as `names.dns_subdomain` or `kind_name_problem`, which returns an error message, or None for a valid text.
+add a violation if a value is invalid, and return True if it is valid. A syntax check, such as
+`names.dns_subdomain` or `kind_name_problem`, returns an error message, or None for a valid text.
 `with_paths` yields a pair (field path, item) for each item of a list.
 """
 
@@ -36,9 +36,9 @@ _APPROVAL_ANNOTATION = "api-approved.kubernetes.io"
 _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 _WARNING_LENGTH_MAX = 256
-# If all versions have the same value for one of these fields, Kubernetes reports its errors directly under
-# `spec`: at `spec.validation`, for example, instead of `spec.versions[0].schema`. These are the paths of its
-# internal Go type. This maps a field's name in a version to its name under `spec`.
+# If all versions have the same value for one of these fields, Kubernetes' internal Go type stores it once,
+# directly under `spec`. So Kubernetes reports its errors at `spec.validation`, for example, instead of
+# `spec.versions[0].schema`. Each key is a field's name in a version, and the value is its name under `spec`.
 _HOISTED_FIELDS = {
     "schema": "validation",
     "subresources": "subresources",
@@ -178,7 +178,7 @@ class CustomResourceDefinitionStrategy(Strategy[Definition]):
             for field, internal_field in _HOISTED_FIELDS.items()
             if all(getattr(version, field) == getattr(versions[0], field) for version in versions[1:])
         }
-
+        # The errors about schemas keep their versions' paths if any version lacks a schema.
         if not all(each.schema.HasField("openAPIV3Schema") for each in versions):
             hoisted.pop("schema", None)
 

@@ -30,7 +30,7 @@ AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. The first is kubeadm's default, which programs that were
 # written for Kubernetes expect.
 DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDIENCE)
-# A token for any of these is for the cluster's own API.
+# The cluster's own API accepts a token that has any of these audiences.
 API_AUDIENCES: Final = (*DEFAULT_AUDIENCES, "https://kubernetes.default.svc")
 _ALGORITHM: Final = "ES256"
 

@@ -54,10 +54,10 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     disk_budget = DiskBudget(folder, thresholds)
 
     def count_work() -> None:
-        """Counts one tar entry, and checks the limits.
+        """Counts one unit of work toward the limit on tar entries, and checks the free disk space.
 
-        Extra work counts as further entries: creating a missing parent directory, following a symbolic link,
-        or parsing large extended headers.
+        `reader` and `tree` call it for each entry, and again for extra work: creating a missing parent
+        directory, following a symbolic link, or parsing large extended headers.
         """
         nonlocal entries
         entries += 1
@@ -78,7 +78,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
         disk_bytes += entry.disk_bytes
         length_with_holes += entry.size
         check_bytes(unpacked=disk_bytes, compressed=layer.blob.size)
-        # The holes of sparse files are limited too, because a later copy of a file may fill them.
+        # The length including the holes of sparse files is limited too: copying a file may fill its holes.
         check_length(length_with_holes)
         tree.add(entry, reader.contents(entry))
     # The digests also cover what follows the last entry.

@@ -168,9 +168,8 @@ class NetworkLayout:
     def loopback_ranges(self) -> list[IpNetwork]:
         """The loopback ranges that pods route to their node, instead of to their own loopback device.
 
-        They are `loopback_nodes` and LOCAL_API_HOST (127.77.255.1). Pods use the latter to reach an API
-        server that is bound to the machine's 127.0.0.1, since in a pod 127.0.0.1 is the pod itself. Such a
-        server listens on both addresses.
+        They are `loopback_nodes` and LOCAL_API_HOST (127.77.255.1). In a pod, 127.0.0.1 is the pod itself. So
+        an API server that listens on the machine's 127.0.0.1 also listens on LOCAL_API_HOST, for the pods.
         """
         if self.address.version == 6 or not self.address.is_loopback:
             return []

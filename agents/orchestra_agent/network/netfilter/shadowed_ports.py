@@ -33,8 +33,8 @@ class ShadowedPortReporter:
     """Compares the node ports with the machine's listening sockets, and records an Event for each conflict.
 
     `catalog` has the cluster's Services and their EndpointSlices (`slices`). `layout` returns the node's
-    name and address. It returns None while the node cannot give pods their own IPs, and nothing is reported
-    then. `record_event` records an Event about a Service. The Event's content is in the `RecordEvent`.
+    network configuration, or None while the node cannot give pods their own IPs. Nothing is reported then.
+    `record_event` records an Event about a Service. The Event's content is in the `RecordEvent`.
     """
 
     def __init__(

@@ -96,7 +96,7 @@ def start_of_tail(files: list[int], lines: int, size: int) -> tuple[int, int]:
         return len(files) - 1, size
     lines_left = lines
     for index in range(len(files) - 1, -1, -1):
-        # The offset of the record that follows the current one in this file, or -1 for none.
+        # The records are visited backwards. This is the offset of the one after `start`, or -1 for none.
         next_start = -1
         for start in _record_starts(files[index], size if index == len(files) - 1 else None):
             # A record begins a line unless the record before it is partial. Each record has its tag at the

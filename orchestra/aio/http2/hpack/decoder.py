@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 # A name and a value.
 Field = tuple[bytes, bytes]
 
+# The largest dynamic table that the peer may use: HTTP/2's default for SETTINGS_HEADER_TABLE_SIZE.
 TABLE_BYTES_MAX: Final = 4096
 # A field's size is the length of its name and value plus this overhead. Source: RFC 7541 §4.1.
 FIELD_OVERHEAD_BYTES: Final = 32
@@ -58,7 +59,7 @@ class HeaderBlock:
 class HpackDecoder:
     """Decodes the header blocks that one peer sends on one connection.
 
-    list_bytes_max: a block whose decoded size (HTTP/2's "header list size") exceeds this `is_too_large`.
+    list_bytes_max: a block with a larger decoded size (HTTP/2's "header list size") is marked `is_too_large`.
     fields_max: a block with more fields raises TooManyFields, which is fatal for the connection.
     """
 

@@ -6,10 +6,11 @@ Every master (control-plane server) serves it. `protos/orchestra/pb/access_v1.pr
 - The *stage* is the progress of a cluster from OPEN (no TLS, no authentication) through PREPARING (masters
   get keys) and MOVING (nodes get certificates, Secrets are encrypted) to SECURE.
 - The `Trust` record has the cluster's certificate authorities, the masters' public keys, and the stage. Its
-  `encrypted` lists further resources that are encrypted at rest. Below, "Secrets" includes their objects.
+  `encrypted` lists the resources other than Secrets that are encrypted at rest. Below, the word "Secrets"
+  stands for all objects that are encrypted at rest.
 - The `Keyring` has the private keys: those of the authorities, and those that encrypt Secrets. To *publish*
   it is to give it a new version, and to encrypt a copy for each master.
-- A *join string* lets a new machine in. It has a join token, the public key of the authority, and the
+- A *join string* lets a new machine in. It has a join token, the public key of the newest authority, and the
   masters' addresses. The token is a MASTER_TOKEN for a master, or an AGENT_TOKEN for a node's daemon.
 - A master, a node or a Secret is *behind* if it does not use the newest stage or keys yet.
 - The *leader* is the master that runs the controllers.
@@ -91,7 +92,6 @@ class AccessService:
             self._members.check_reachable()
         type_ = Credential.MASTER_TOKEN if request.master else Credential.AGENT_TOKEN
         template = Credential(type=type_, name=request.description, uses_max=request.uses)
-        # The joining machine verifies the masters by the public key of the newest authority.
         authority_key = public_key_of(self._keys.keyring.authority_keys[self._keys.trust.authorities[-1].id])
         credential, token = await self._credentials.create(template, request.ttl_seconds)
         join = JoinString(token, authority_key, tuple(self._addresses()))
@@ -241,7 +241,8 @@ class AccessService:
 
     async def _drop_history(self) -> None:
         """Compacts the store, whose old revisions would carry unencrypted objects into backups."""
-        # Compacting keeps the newest revision, so first make a dummy write that is newer than all plain text.
+        # Compacting discards only the history before a revision. After this dummy write, the current revision
+        # is newer than every write that stored or replaced plain text.
         await self._credential_cache.bump_revision()
         with contextlib.suppress(Compacted):
             await self._secrets.compact(self._secrets.revision)
@@ -251,8 +252,8 @@ class AccessService:
     ) -> pb.SecurityStatus:
         await self._credential_cache.wait_ready()
         if request.finish:
-            # The second step of a rotation: stop trusting all authorities except the newest. The call also
-            # removes from `trust.masters` any master that is not in the list that it is given.
+            # The second step of a rotation: stop trusting all authorities except the newest.
+            # `retire_authorities` also removes from `trust.masters` those that have left the cluster.
             await self._credential_cache.change_trust(
                 lambda trust, _: trusts.retire_authorities(trust, self._credential_cache.members())
             )

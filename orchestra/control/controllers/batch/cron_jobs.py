@@ -80,7 +80,7 @@ class CronJobsReconciler:
         self._report_unexpected(cron, owned)
         plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
         # The timer is set before the writes, so that the next Job starts on time even if these writes fail.
-        # `requeue_at_unix_time` caps the wait at one minute, in case the wall clock is adjusted meanwhile.
+        # The wait is at most one minute, so that an adjustment of the wall clock is noticed in time.
         wait_ns = requeue_at_unix_time(plan.next_time, self._clock.wall_ns()).requeue_after_ns
         if wait_ns is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
@@ -145,6 +145,7 @@ class CronJobsReconciler:
 
         def record_job(live: batch.CronJob) -> None:
             live.status.lastScheduleTime.seconds = scheduled_time
+            # `status_of` builds `active` from `owned` alone, so this has at most the reference to `job`.
             references_to_job = cron_jobs.status_of(live, owned=[job]).active
             live.status.active.extend(references_to_job)
 

@@ -101,7 +101,7 @@ class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
     def __init__(self, sources: InsightSources, now_ns: int) -> None:
-        # `hub` is the server to which the nodes connect. Only its informers are needed here.
+        # `hub` is the server to which the nodes connect. It shares its informers with the controllers.
         self._informers = sources.hub.informers
         # The in-memory state of Orchestra's Ingress and Gateway controllers, which are together called the
         # "edge". It is None until they start, when the cluster first has an Ingress or the Gateway API CRDs.
@@ -109,7 +109,7 @@ class EntryPointChecks:
         # The informers of the Gateway API's objects, by the name of their kind, such as "Gateway".
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
         self._now_ns = now_ns
-        # The names of the IngressClasses whose Ingresses Orchestra serves.
+        # The names of the IngressClasses whose Ingresses Orchestra serves. OWN_CLASS is the built-in one.
         self._served_classes = served_names(self._informers.of(kinds.INGRESS_CLASS).list())
         self._gateways: dict[Key, _CheckedGateway | None] = {}
 
@@ -120,8 +120,8 @@ class EntryPointChecks:
         for cache in caches:
             keys = [(namespace, name) for name in cache.names(namespace)] if namespace else cache.all_keys()
             for key in keys:
-                # Yields to the event loop once the time budget for answering API calls (`for_response`) is
-                # spent, so that a long pass does not block other tasks.
+                # A long pass must not block other tasks. This yields to the event loop if building API
+                # responses (`for_response`) has used up its time budget in the current loop iteration.
                 await yield_if_due(for_response=True)
                 if (obj := cache.get(*key)) is not None:
                     yield await self.check(obj)
@@ -186,7 +186,7 @@ class EntryPointChecks:
         return entry
 
     def _certificate_problems(self, obj: ApiObject) -> Iterator[Observation]:
-        """Yields the problems of automatic TLS certificates, which an annotation requests from Orchestra."""
+        """Yields the problems of the TLS certificates that the object asks Orchestra to issue."""
         now = self._now_ns // NS_PER_SECOND
         if requested_issuer(obj.metadata.annotations):
             for status in read_certificate_statuses(obj.metadata.annotations)[:_CERTIFICATE_STATUSES_MAX]:
@@ -351,8 +351,9 @@ class EntryPointChecks:
             entry.summary = f"It is attached to the {attached[0]}."
         entry.hosts = list(hosts)
         if not statuses or not all(_is_condition_true(obj, each, "ResolvedRefs") for each in statuses):
-            # A backend in another namespace may then lack its ReferenceGrant. Leave such backends out, so
-            # that the results reveal nothing about Services that the route is not permitted to use.
+            # ResolvedRefs is not known to be true, so a backend in another namespace may lack its
+            # ReferenceGrant. Leave such backends out, so that the results reveal nothing about Services that
+            # the route is not permitted to use.
             entry.rules = [
                 rule._replace(backends=tuple(it for it in rule.backends if it.namespace == name.namespace))
                 for rule in entry.rules

@@ -111,7 +111,8 @@ class EtcdCompactor:
         except Compacted as error:
             self._planner.compacted(error.compact_revision)
         except FutureRevision as error:
-            # The revision is still recorded as compacted below, so that it is not tried again.
+            # etcd has not reached the revision, as after a restore from a backup. The revision is still
+            # recorded as compacted below, so that it is not tried again.
             log.warning("etcd has an older revision than it had before", why=error)
         except StoreUnavailable as error:
             log.info("cannot compact etcd's history, retrying", why=error)

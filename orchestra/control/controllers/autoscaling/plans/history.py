@@ -24,7 +24,7 @@ from orchestra.base.units import NS_PER_SECOND
 _KEPT_NS: Final = 3600 * NS_PER_SECOND
 # How long a pod is remembered after it has stopped serving. No usable measurement of load is older than this.
 _PAST_SERVING_KEPT_NS: Final = 60 * NS_PER_SECOND
-# After this long without a recommendation, the stabilization windows start again.
+# After this long without a recommendation, the current replicas are added as one, as at the start.
 _GAP_NS: Final = 60 * NS_PER_SECOND
 
 # Pairs of a time and a number, the oldest first.
@@ -52,8 +52,8 @@ class AutoscalerHistory:
     # Like `lows`, but it omits a decrease that may be only a pause in the load. The stabilization window for
     # scaling up uses this series.
     lasting_lows: Series = ()
-    # Like `highs`, but of recommendations that ignore CPU spikes. The replicas that a spike may add are
-    # counted from the recent maximum of this series, so that repeated spikes do not each add more.
+    # Like `highs`, but of recommendations that ignore CPU spikes. For a spike, a policy such as "add 4 pods"
+    # is applied to the recent maximum of this series, so that repeated spikes do not each add 4 more.
     sustained: Series = ()
     # The replicas that the autoscaler has added, and as negative numbers those that it has removed.
     changes: Series = ()
@@ -62,7 +62,7 @@ class AutoscalerHistory:
     # For each pod that has recently stopped serving: (since when, until when) it served.
     past_serving_periods: tuple[tuple[int, int], ...] = ()
     # Since when at least one of the autoscaler's metrics has had no measurements, or None if all have some.
-    # Missing measurements count as a failure only after they have been awaited for a while.
+    # Missing measurements count as a failure only once they have been missing for a while.
     waiting_since_ns: int | None = None
 
     def with_serving(self, uids: Iterable[str], now_ns: int) -> "AutoscalerHistory":
@@ -90,7 +90,8 @@ class AutoscalerHistory:
 
         Args:
             wanted: the replicas that the metrics call for.
-            allowed: `wanted`, or less if the limits on scaling up do not permit that many now.
+            allowed: `wanted`, or less if the limits on scaling up do not permit that many now. `highs` gets
+                this number, or else pods could still be added after the load has dropped.
             sustained: what `wanted` would be without CPU spikes. To compute it, the caller assumes that each
                 pod with a brief measurement uses no CPU.
             may_be_low: whether `wanted` may underestimate the load. That is so if a measurement was brief,
