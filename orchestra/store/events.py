@@ -1,7 +1,8 @@
 """Records Kubernetes Events for the control plane's components, like client-go's event recorder.
 
-`record` never blocks or raises; a background task writes Events in batches. An event that repeats within
-WINDOW_SECONDS increments the count of the Event that exists.
+An "event" is one occurrence, and an "Event" is the API object. An event that repeats within WINDOW_SECONDS
+increments the count of the existing Event. `record` never blocks or raises; a background task writes the
+Events in batches.
 
 Source: client-go's tools/record/events_cache.go.
 """
@@ -34,7 +35,7 @@ WINDOW_SECONDS = 600
 # The most Events that wait to be written. Beyond that, the oldest are dropped.
 QUEUE_BOUND = 1000
 # The most entries in each of the recorder's two LRU caches, `_recent` and `_buckets`.
-REMEMBERED_MAX = 4096
+CACHE_ENTRIES_MAX = 4096
 BATCH_SIZE = 100
 MESSAGE_LENGTH_MAX = 1024
 # Rate limit for each object: a burst, then one more event each REFILL_SECONDS. Normal events and warnings
@@ -64,8 +65,8 @@ ROUTINE_BURST = 2000
 ROUTINE_PER_SECOND = 100
 # `Event.count` is an int32.
 _COUNT_MAX = 2**31 - 1
-RETRY_INITIAL_MS = 100
-RETRY_LIMIT_MS = 5_000
+RETRY_DELAY_INITIAL_MS = 100
+RETRY_DELAY_MAX_MS = 5_000
 WRITE_TRIES = 5
 
 
@@ -92,8 +93,8 @@ class _Recorded(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Bucket:
-    """A token bucket. Recording an event takes one token."""
+class _TokenBucket:
+    """A rate limit. Recording an event takes one token."""
 
     tokens: float
     # On the monotonic clock.
@@ -151,8 +152,8 @@ class EventRecorder:
         self._last_name_ns = 0
         # Both are in least-recently-used order. `_buckets` has the rate limits of objects and of groups.
         self._recent: OrderedDict[_Identity, _Recorded] = OrderedDict()
-        self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
-        self._routine_bucket = _Bucket(ROUTINE_BURST, objects.clock.monotonic_ns())
+        self._buckets: OrderedDict[str, _TokenBucket] = OrderedDict()
+        self._routine_bucket = _TokenBucket(ROUTINE_BURST, objects.clock.monotonic_ns())
         # By namespace and name, so that an event that repeats while it is queued is written only once.
         self._queue: OrderedDict[tuple[str, str], core.Event] = OrderedDict()
         self._wake = asyncio.Event()
@@ -161,9 +162,9 @@ class EventRecorder:
         self._idle.set()
         # By the name of a field of RecorderStatus.
         self._counts: Counter[str] = Counter()
-        # Returns the name of a group of objects that share their rate limits, or "" if the object has its
-        # own. Orchestra can scale an idle workload to zero, and up again when a client connects. The pods of
-        # such a workload form one group, or else each scale-up's new pods would get BURST more events each.
+        # A hook that the recorder's owner may replace. It returns the name of a group of objects that share
+        # their rate limits, or "" if the object has its own. The pods of a workload that scales to zero when
+        # idle form one group, or else the new pods of every scale-up would get BURST more events each.
         self.rate_limit_group: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
@@ -246,7 +247,7 @@ class EventRecorder:
             event.count = times
         self._recent[identity] = _Recorded(event, now_ns)
         self._recent.move_to_end(identity)
-        if len(self._recent) > REMEMBERED_MAX:
+        if len(self._recent) > CACHE_ENTRIES_MAX:
             self._recent.popitem(last=False)
         self._enqueue(event)
 
@@ -293,8 +294,8 @@ class EventRecorder:
         """Takes a token from the bucket with this key. Returns False if the bucket is empty."""
         bucket = self._buckets.get(bucket_key)
         if bucket is None:
-            bucket = self._buckets[bucket_key] = _Bucket(BURST, now_ns)
-            if len(self._buckets) > REMEMBERED_MAX:
+            bucket = self._buckets[bucket_key] = _TokenBucket(BURST, now_ns)
+            if len(self._buckets) > CACHE_ENTRIES_MAX:
                 self._buckets.popitem(last=False)
         else:
             self._buckets.move_to_end(bucket_key)
@@ -332,9 +333,10 @@ class EventRecorder:
         namespace = next(iter(self._queue))[0]
         keys = list(islice((key for key in self._queue if key[0] == namespace), BATCH_SIZE))
         batch = [self._queue.pop(key) for key in keys]
-        backoff = Backoff(RETRY_INITIAL_MS, RETRY_LIMIT_MS, rng=self._rng)
+        backoff = Backoff(RETRY_DELAY_INITIAL_MS, RETRY_DELAY_MAX_MS, rng=self._rng)
         for _ in range(WRITE_TRIES):
             try:
+                # This creates each Event, or overwrites it if it exists.
                 await self._objects.put_events(namespace, batch)
             except (Unavailable, DeadlineExceeded) as error:
                 log.debug("cannot write events now, retrying", why=error, events=len(batch))

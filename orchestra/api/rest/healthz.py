@@ -1,13 +1,13 @@
 """Answers /healthz, /livez and /readyz with kube-apiserver's named checks, and /metrics/slis.
 
 Load balancers and monitoring systems request the first three paths, which are called "probes" here.
-`health.py` registers the HTTP routes of the probes and of /metrics/slis.
+The neighboring module `health.py` registers the HTTP routes, and passes the requests to `Probes`.
 
 Most of kube-apiserver's checks report that a step of its start-up has finished, and never fail afterwards.
 A master (Orchestra's control plane server) starts differently, but reports the same check names. Each such
-check passes once the master has read the related objects from the store, such as the APIServices for the
-aggregator's checks. These reads are the "start-up steps". They are made while a request to this module is
-answered, not when the process starts. A read that has succeeded is not repeated.
+check passes once the master has read certain objects from the store (see `_Dependency`), such as the
+APIServices. These reads are the "start-up steps". They are made while a request to this module is answered,
+not when the process starts. A read that has succeeded is not repeated.
 """
 
 import asyncio

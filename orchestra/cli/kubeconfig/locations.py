@@ -21,7 +21,7 @@ def _named_paths(environment: Mapping[str, str]) -> list[str]:
 
 
 def default_path(environment: Mapping[str, str]) -> str:
-    """Returns the file whose entries take precedence in kubectl: the first of KUBECONFIG that exists."""
+    """Returns the first file of KUBECONFIG that exists, or else its first file, or else ~/.kube/config."""
     named = _named_paths(environment)
     return next(filter(os.path.exists, named), named[0])
 

@@ -8,9 +8,10 @@ like the kubelet. The commands here only request each step and poll the Security
 An "authority" is a certificate authority (CA) of the cluster. A master or a node is "behind" until it has the
 newest stage and keys, and a Secret is behind until it is encrypted with the newest key. A "join string" is
 the token with which a new machine joins the cluster. A ".keys file" is written beside each backup, and
-contains the secret keys without which the backup cannot be restored.
+contains the cryptographic keys without which the backup cannot be restored.
 
-A `Session` is one run of a command: its flags' values (`options`), its API client and its output.
+A `Session` is one run of a command: its flags' values (`options`), its connection `settings`, its API client
+and its output.
 """
 
 import asyncio
@@ -91,8 +92,8 @@ async def _secure(session: Session) -> int:
         session.print_line("The cluster is secure already.")
         return 0
     remedy = "start them with this version of Orchestra, and run this again"
-    # Each call of `secure` advances the cluster by a step. `close=False` keeps the cluster open to callers
-    # without credentials, and so stops at MOVING.
+    # Each call of `secure` advances the cluster by a step. With `close=False` it stops at MOVING, where the
+    # cluster is still open.
     await _wait_for_status(
         session, lambda: session.client.secure(close=False), lambda status: status.stage >= MOVING, remedy
     )
@@ -135,10 +136,10 @@ async def _ensure_caller_has_credentials(session: Session) -> None:
     """Creates an administrator for the caller and saves its token, so that the caller is not locked out."""
     settings = session.settings
     # `settings.server` has the masters' addresses, separated by commas.
-    is_one_machine = "," not in settings.server or all(map(is_loopback, settings.server.split(",")))
+    masters_share_a_machine = "," not in settings.server or all(map(is_loopback, settings.server.split(",")))
     # `caller_is_local` means that this command runs on the master's machine, as the system user that owns the
     # master. That user needs no credentials there, but would at masters on other machines.
-    is_owner = is_one_machine and (await session.client.security_status()).caller_is_local
+    is_owner = masters_share_a_machine and (await session.client.security_status()).caller_is_local
     # UNSECURED is the identity of a caller without credentials in an open cluster.
     if is_owner or (await session.client.whoami()).name != UNSECURED.name:
         return

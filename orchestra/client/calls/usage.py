@@ -18,9 +18,10 @@ class UsageCalls:
     async def node_usage(
         self, name: str = "", *, labels: str = "", timeout: float | None = None
     ) -> Sequence[metrics.NodeUsage]:
-        """Returns each node's usage and allocatable resources.
+        """Returns the usage and allocatable resources of the named node, or of all nodes.
 
-        The field `usage` is unset for a node that is not connected to the control plane.
+        `labels` is a label selector. The field `usage` is unset for a node that is not connected to the
+        control plane.
 
         Raises: NotFound for an unknown name.
         """
@@ -39,7 +40,7 @@ class UsageCalls:
         fields: str = "",
         timeout: float | None = None,
     ) -> metrics.PodsResponse:
-        """Returns the usage of running pods and their containers.
+        """Returns the usage of running pods and their containers. `labels` and `fields` are selectors.
 
         The call can take a second: CPU usage is a rate, so a node may have to read its counters, wait a
         second, and read them again.

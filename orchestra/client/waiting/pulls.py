@@ -25,8 +25,8 @@ _RETRY_SECONDS: Final = 1.0
 class PullReporter:
     """Watches the image pulls of pods, and reports them to three callbacks.
 
-    `show` gets the progress once a second, `failed` gets each cause of a failure once, and `advanced` is
-    called whenever more bytes have arrived, so that the caller can extend its timeout.
+    `show` gets the progress at most once a second, and `failed` gets each distinct error message once.
+    `advanced` is called whenever more bytes have arrived, so that the caller can extend its timeout.
     """
 
     def __init__(

@@ -62,8 +62,8 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
     )
     pod.metadata.labels.update(metadata.labels)
     pod.metadata.annotations.update(metadata.annotations)
-    if why := await _unapplied_dependency(reader, pod):
-        reader.note(_NO_DRY_RUN.format(why))
+    if missing_dependency := await _unapplied_dependency(reader, pod):
+        reader.note(_NO_DRY_RUN.format(missing_dependency))
     elif may_write:
         try:
             return await reader.access.client.create(pod, dry_run=True), ""
@@ -73,8 +73,8 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
             elif isinstance(error, NotFound):
                 reader.note(_NO_DRY_RUN.format(error.message))
             elif "exceeded quota" not in error.message:
-                # A quota error is not reported here. The dry run counts the old pods that a rollout would
-                # delete first, so the scheduling simulation checks the quotas itself.
+                # A quota error is ignored, since it may be wrong: the dry run counts the old pods that a
+                # rollout would delete first. The scheduling simulation checks the quotas itself.
                 refusal = error.message.split(" is forbidden: ", 1)[-1]
     try:
         await _admit_locally(reader, pod)
@@ -124,8 +124,8 @@ async def _admit_locally(reader: ClusterReader, pod: core.Pod) -> None:
     priority_class = (
         (classes | priorities.SYSTEM_CLASSES).get(name) if name else priorities.default_of(classes.values())
     )
-    # Given None for a class that the pod names, both `admit` functions reject the pod. So they are skipped if
-    # the class may exist although the user cannot list it.
+    # `priorities.admit` and `runtime_classes.admit` reject a pod that names a class if they get None for it.
+    # So they are skipped if the class was not found only because the user may not list its kind.
     if priority_class is not None or reader.may_list(kinds.PRIORITY_CLASS):
         priorities.admit(pod, priority_class)
     elif name:

@@ -73,7 +73,7 @@ async def wait_for_node_ports(
     Waiting for a ready endpoint is not enough, because a node may receive the EndpointSlice later than the
     caller does. Returns a (node address, node port) pair for each node and port.
 
-    Raises: OrchestraError after ROLLOUT_SECONDS, the time that clients also allow for a workload's rollout.
+    Raises: OrchestraError after ROLLOUT_SECONDS.
     """
     targets = [
         (cluster.address(agent), port.nodePort)

@@ -25,11 +25,12 @@ _EXIT_SECONDS = 5.0
 class BackupJob:
     """Everything that the child process needs to store and verify one backup."""
 
-    # The new backup. The job may use the folder that it is in as scratch space.
+    # The new backup file. The child may also write temporary files into its parent directory.
     file: Path
     # When the backup in `file` was taken, which cluster it is of, and its size.
     backup: Backup
-    # The Unix time, in seconds, for which the backup was scheduled. A retry uses it to avoid a duplicate.
+    # The Unix time, in seconds, for which the backup was scheduled. If an interrupted attempt has already
+    # stored a backup for this time, the child verifies that one, and does not store `file`.
     due: int
     # Where backups are kept: a local folder, or a folder in an S3 bucket.
     location: Location

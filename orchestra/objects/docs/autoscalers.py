@@ -151,8 +151,8 @@ AUTOSCALER_DOCS = {
     },
 }
 
-# autoscaling/v1 has a field only for a CPU target. When an autoscaler is read in this version, its other
-# metrics appear as JSON in its annotations.
+# autoscaling/v1 has a field only for a CPU target. When an autoscaler is read as v1, its other metrics appear
+# as JSON in its annotations.
 AUTOSCALER_V1_DOCS = {
     "HorizontalPodAutoscaler": {
         "": "Scales a workload automatically, according to its CPU usage. In this version, other metrics are "

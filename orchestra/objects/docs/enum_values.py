@@ -1,7 +1,7 @@
 """The enum values that Kubernetes' OpenAPI schema lists for each field.
 
-`orchestra explain` and the OpenAPI documents that Orchestra serves show them. A key has the form
-`Type.field`, with the name of Kubernetes' API type. If the field is a list, the values apply to each item.
+They serve only as documentation, in `orchestra explain` and in Orchestra's OpenAPI documents. A key has the
+form `Type.field`, with the name of Kubernetes' API type. For a list, the values apply to each item.
 """
 
 from collections.abc import Mapping

@@ -8,6 +8,7 @@ CLASS: Final = "orchestra"
 CONTROLLER: Final = "orchestra.dev/gateway"
 # If the cluster has no IP addresses to assign to LoadBalancer Services, Gateways listen on the nodes' own
 # addresses. This annotation of a GatewayClass lists the ports that they may use there, such as "80,443,8081".
+# They are unrelated to a Service's NodePorts.
 NODE_PORTS_ANNOTATION: Final = "orchestra.dev/node-ports"
 # The command that installs the Gateway API's CustomResourceDefinitions. Orchestra is tested with this release
 # of the Gateway API, by `./scripts/conformance --gateway`.

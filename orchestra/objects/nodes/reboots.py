@@ -46,7 +46,7 @@ class Reboot:
     message: str = ""
     # Whether the drain may also evict pods that have no controller.
     force: bool = False
-    # Whether the masters started the reboot by themselves, and not at a user's command.
+    # True if the reboot controller created this record, and False if a user's command did.
     automatic: bool = False
     # Whether the reboot has cordoned the node. A cordon that a user has set does not count.
     cordoned: bool = False
@@ -54,8 +54,8 @@ class Reboot:
     boot_id: str = ""
     # How many masters were up before the drain.
     masters: int = 0
-    # How many pods were ready before the drain, by the uid of each workload. For a DaemonSet, only the pod on
-    # this node counts.
+    # How many pods were ready before the drain, by the uid of each workload. The stage RETURNING waits for
+    # these numbers. For a DaemonSet, only the pod on this node counts.
     ready: dict[str, int] = field(default_factory=dict)
 
     def at(self, stage: str, now: int, message: str = "") -> "Reboot":

@@ -1,7 +1,7 @@
 """Builds the output of `orchestra describe`, in the format of `kubectl describe`.
 
 The command line creates a `Description`, has the printer for the object's kind fill it, and then aligns and
-prints the collected lines. The helpers for Events are also used by `orchestra events`.
+prints the collected lines. `orchestra events` also uses `event_interval` and `oldest_first`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -143,7 +143,7 @@ def oldest_first(events: Iterable[core.Event]) -> list[core.Event]:
 
 
 def _last_seen(event: core.Event) -> tuple[int, int]:
-    """Returns when an Event last occurred, as (seconds, nanoseconds): the first of `times` that is set."""
+    """Returns when an Event last occurred, as (seconds, nanoseconds)."""
     times = (
         event.series.lastObservedTime,
         event.lastTimestamp,

@@ -68,7 +68,7 @@ class SecretStrategy(Strategy[core.Secret]):
     def validate_update(self, errors: FieldErrors, new: core.Secret, old: core.Secret) -> None:
         if new.type != old.type:
             errors.immutable("type", new.type)
-        # If `old` has `immutable: true`, this rejects a change of `data`.
+        # `changed` tells which fields differ. A change is rejected if `old` has `immutable: true`.
         check_immutable(errors, new, old, changed={"data": new.data != old.data})
 
     def warnings(self, obj: core.Secret) -> Iterator[Violation]:
@@ -126,7 +126,7 @@ def _validate_required_keys(errors: FieldErrors, secret: core.Secret) -> None:
 
 def _is_json_object_or_null(value: bytes) -> bool:
     try:
-        # This is like `json.loads`, but in a worker thread it does not hold the GIL for a whole large value.
+        # Like `json.loads`, but if the caller is a worker thread, a large value does not hog the GIL.
         return isinstance(large_json.loads(value), dict | None)
     except (ValueError, RecursionError):
         return False

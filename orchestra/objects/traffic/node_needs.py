@@ -64,8 +64,8 @@ class _Policy:
 class NodePolicyTracker:
     """Takes the cluster's changes one at a time, and sends the resulting updates to the nodes.
 
-    Methods that return `Steps` are generators, which yield wherever the caller may pause. The caller must
-    exhaust one before it makes another change. In the `set_*` methods, None removes the object.
+    Methods that return `Steps` are generators, which yield so that the caller can let other tasks run. The
+    caller must exhaust one before it makes another change. In the `set_*` methods, None removes the object.
     """
 
     def __init__(self, send: Send) -> None:
@@ -163,8 +163,8 @@ class NodePolicyTracker:
     def sweep(self) -> Steps:
         """Removes from each node the policies that have selected no pod there since the previous sweep.
 
-        The delay is there because a force-deleted pod may still be running, and because the node's next pod
-        often needs the same policy.
+        The caller runs this periodically while `has_unused` is true. The removal is delayed because a
+        force-deleted pod may still be running, and because the node's next pod often needs the same policy.
         """
         for (selection, node), is_due in tuple(self._unused.items()):
             self._unused[selection, node] = True
@@ -232,7 +232,7 @@ def pieces_for(
     namespaces: Iterable[core.Namespace],
     nodes: Iterable[core.Node] = (),
 ) -> list[wire.Piece]:
-    """Returns the initial snapshot that a node gets in a cluster with these objects."""
+    """Returns all updates that a node needs in a cluster with these objects. Only tests use it."""
     tracker = NodePolicyTracker(send=lambda _nodes, _update: None)
     changes = chain(
         (tracker.set_namespace(each.metadata.name, dict(each.metadata.labels)) for each in namespaces),

@@ -1,7 +1,8 @@
 """Rewrites the URLs in a proxied response, so that they lead through the API server's proxy again.
 
-A page behind `pods/NAME/proxy/` does not know that prefix, so a link such as `/style.css` must get it, as in
-Kubernetes. `reverse_proxy.py` applies this to HTML pages and to Location headers. The module does no I/O.
+A page behind `pods/NAME/proxy/` does not know that prefix. So, as in Kubernetes, the prefix is added to links
+such as `/style.css`. `reverse_proxy.py` applies this to HTML pages and to Location headers. The module does
+no I/O.
 """
 
 import re
@@ -146,6 +147,7 @@ class HtmlRewriter:
         elif equals_sign:
             self._skip_to(_VALUE_END.get(equals_sign[-1:], _UNQUOTED_VALUE_END), self._scan_attribute)
             if self._element in _URL_ATTRIBUTES.get(name.lower(), ()):
+                # Rewrite the start of the value first. `_scan_url` then skips to the end that was just set.
                 self._state = self._scan_url
         return True
 

@@ -108,9 +108,9 @@ class ObjectFeed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
-        # A reconnecting agent normally gets only the changes that it has missed. But the replay omits the
-        # objects that were deleted before it. So `Rounds` records the current store revision: an agent that
-        # was last updated at an earlier revision may need all objects again.
+        # A reconnecting agent normally gets only the changes that it has missed. But the informers do not
+        # report deletions from before the subscription. So `Rounds` records the current store revision: an
+        # agent that was last updated at an earlier revision may need all objects again.
         self._rounds.record_subscription()
 
     def start_leading(self) -> None:
@@ -144,7 +144,7 @@ class ObjectFeed:
         await self.policies.wait_until_applied()
 
     def snapshot(self, node: str, *, keeps_pods: bool = False) -> dict[Hashable, bytes]:
-        """Returns the updates of a node's own objects for its newly connected agent.
+        """Returns the node-specific updates, such as the node's pods, for its newly connected agent.
 
         The keys identify the objects. With `keeps_pods`, the agent already has its pods, and needs only the
         objects that they refer to.
@@ -155,6 +155,7 @@ class ObjectFeed:
             return snapshot
         pods = self.pods.by_index(BY_NODE, node)
         session = self._sessions.get(node)
+        # `unsealed_count` is the number of changes that no round has included yet.
         has_changes_for_next_round = self._rounds.table.unsealed_count > 0
         if session is not None and has_changes_for_next_round:
             # A pod gets environment variables for the Services of its namespace. So the outbox must send the
@@ -225,7 +226,7 @@ class ObjectFeed:
         ready, a Service selects it, and no slice lists it yet as either ready or terminating.
         """
         uid = pod.metadata.uid
-        # `is_listed` means that a slice has the pod as a ready endpoint, or that it is a stand-in.
+        # `is_listed` is true if a slice has the pod as a ready endpoint, and also for a stand-in.
         if self._drain_notifier.drains.is_listed(uid) or not pod_plans.is_ready(pod) or not pod.status.podIP:
             return False
         if self._slices.by_index(_BY_TERMINATING_POD, uid):
@@ -254,6 +255,7 @@ class ObjectFeed:
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
+        # `service_of` returns the Service's "namespace/name" in a tuple, which is empty if there is none.
         service = next(iter(service_of(latest(old, new))), "")
         stand_ins = set() if ready_uids(new) else self._stand_ins(service)
         # `drains` numbers the EndpointSlice changes, and agents report the number of the last one that they

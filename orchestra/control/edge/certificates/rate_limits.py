@@ -38,15 +38,15 @@ class StateRecord:
     - a certificate's renewal time: "renewal/ID", with the certificate's ID for ARI;
     - the owner of a host, which is the only namespace that may get certificates for it: "HOST";
     - the owning namespace of a wildcard host such as *.example.com: "issued/*.example.com". This record
-      exists only once the wildcard has been granted a certificate.
+      exists only once that namespace has been allowed a certificate for the wildcard.
     """
 
     # When the record was written.
     since: int = 0
     # When the record expires, and may be deleted.
     keep: int = 0
-    # Rate limit: the times at which tokens were taken, oldest first, at most `capacity` of them. The first
-    # may be later than the real time of that use (see `charge`).
+    # Rate limit: the times at which tokens were taken, oldest first, at most `capacity` of them. `charge` may
+    # have moved the first time forward, to account for older uses that it has dropped.
     uses: tuple[int, ...] = ()
     # Wait: its end. Renewal: when to renew. The record of a `duplicate_limit`: when a third of the lifetime
     # of the newest certificate for its hosts is over, or 0 if none was issued.
@@ -131,8 +131,8 @@ def is_renewal(records: Records, hosts: Iterable[str]) -> bool:
 def is_renewal_due(records: Records, hosts: Iterable[str], now: int) -> bool:
     """Whether the last certificate for exactly these hosts is at least a third through its lifetime.
 
-    The caller may then order without checking `duplicate_limit`, because its bucket cannot be empty. It gains
-    a token every 34 hours, and a third of the lifetime of any certificate from Let's Encrypt is longer.
+    The caller may then order without checking `duplicate_limit`. That bucket gains a token every 34 hours,
+    so it has gained one since: a third of the lifetime of any certificate from Let's Encrypt is longer.
     """
     return 0 < records.get(duplicate_limit(hosts).key, EMPTY_RECORD).until <= now
 

@@ -46,4 +46,5 @@ class NodeAffinity:
         _, highest = candidates.value_range({weight: group & nodes for weight, group in weights.items()})
         if not highest:
             return {}
+        # This converts the dictionary's keys from sums of weights to points.
         return map_values(weights, lambda weight_sum: MAX_SCORE * weight_sum // highest)

@@ -6,9 +6,10 @@ is then empty except for the node's programs, libraries and parts of /etc, which
 /sys is a fresh sysfs, without the node's mounts below it (such as debugfs), and with only the container's own
 cgroups. `rootfs.py` calls these functions between fork and exec.
 
-`NodeRootfs` has what the roots of all containers share: the `mount_point` at which each one is assembled, a
-`directory` for temporary files, the `hidden` data directories of Orchestra, and the `masked` paths, such as
-/sys/firmware. To `mask` a path is to mount an empty file or directory over it.
+`NodeRootfs` has the paths that are the same for all containers: the `mount_point` at which each one assembles
+its root in its own mount namespace, a `directory` for temporary files, the `hidden` data directories of
+Orchestra, and the `masked` paths, such as /sys/firmware. To `mask` a path is to mount an empty file or
+directory over it.
 """
 
 from __future__ import annotations
@@ -114,8 +115,8 @@ def mount_sys(node: NodeRootfs, group: str) -> None:
     for path in node.masked:
         if path.startswith("/sys/"):
             mask(root + path)
-    # For each cgroup hierarchy, `own_groups` gives its mount point and the directory of this process's
-    # cgroup. Keep the hierarchies in which that is the container's cgroup.
+    # The values of `own_groups` are (mount point of a cgroup hierarchy, directory of this process's cgroup in
+    # it). Keep the hierarchies in which that cgroup is the container's.
     own = {
         point: path
         for point, path in cgroupfs.own_groups("/proc/self").values()

@@ -49,7 +49,7 @@ _ADDITIONAL_NAMES_MAX: Final = 100
 # A fake creation time, later than any real one. Ingresses and Gateways can both define the node front of a
 # port, and the route table uses the definition with the earliest creation time. Gateways use this time so
 # that the Ingresses' definition wins, since it has a default certificate.
-_YOUNGEST: Final = 1 << 62
+_LATEST_CREATION_TIME: Final = 1 << 62
 
 
 class ClassPlan(NamedTuple):
@@ -57,7 +57,7 @@ class ClassPlan(NamedTuple):
 
     generation: int
     accepted: ConditionValue
-    # The ports on the nodes' own addresses that its Gateways may use.
+    # The ports that its Gateways may use for node fronts. They are unrelated to a Service's NodePorts.
     node_ports: frozenset[int]
 
 
@@ -129,7 +129,7 @@ def plan_gateway(
     for listener in _accepted_listeners(plan):
         target_port = ports.target(resource.ref, listener.port)
         if target_port is None:
-            # All target ports are taken. This dependency plans the Gateway again when one becomes free.
+            # All target ports are taken. Depend on this fact, to be planned again when one becomes free.
             inputs.dependencies[FREE_PORT_FACT] = None
             listener.accepted = ConditionValue(
                 False, "PortUnavailable", "Other Gateways have all ports of the proxy"
@@ -145,7 +145,7 @@ def plan_gateway(
         )
     for listener in _accepted_listeners(plan):
         fronts = _fronts_at(plan, listener.port)
-        # An HTTPS listener without a usable certificate is served on no front.
+        # `listener.fronts` names the fronts that serve it: none for HTTPS without a usable certificate.
         listener.fronts = () if listener.certificate_error else tuple(front.name for front in fronts)
         if listener.certificates and not listener.hostname:
             for front in fronts:
@@ -208,7 +208,7 @@ def _assign_node_fronts(
             continue
         # Another Gateway on this port conflicts if its host name is the same, wider or narrower, or if only
         # one of the two uses TLS. The wider names of "a.b.c" are "*.b.c", "*.c" and "" (all names).
-        # `providers_of` returns the Gateways for which `facts_of_gateway` has yielded a fact.
+        # `providers_of(fact)` returns the Gateways whose `facts_of_gateway` include that fact.
         conflicts: list[Fact] = [("node host", port, each) for each in (name, *wider_names(name))]
         conflicts.append(("node hosts below", port, name))
         conflicts.append(("node port", port, not listener.has_tls))
@@ -240,7 +240,7 @@ def facts_of_gateway(plan: GatewayPlan) -> Iterator[Fact]:
 
 
 def table_entry_names(gateway: ResourceRef) -> tuple[str, str]:
-    """Returns the route table's names for the two results of `table_entries_of_gateway`."""
+    """Returns the names of a Gateway's entries in the route table: for its own fronts and its node fronts."""
     return str(gateway), f"{gateway}/nodes"
 
 
@@ -277,7 +277,7 @@ def table_entries_of_gateway(plan: GatewayPlan) -> tuple[SourceRoutes, SourceRou
     own, node_fronts = table_entry_names(plan.resource.ref)
     return (
         SourceRoutes(own, plan.resource.created, hosts, [*plan.fronts.values()], [*certificates.values()]),
-        SourceRoutes(node_fronts, _YOUNGEST, fronts=[*plan.node_fronts.values()]),
+        SourceRoutes(node_fronts, _LATEST_CREATION_TIME, fronts=[*plan.node_fronts.values()]),
     )
 
 

@@ -17,9 +17,9 @@ clean-up that a node does later. A task that removes a snapshot has none of thes
 snapshot from the record, and adds a chore that deletes its files.
 
 The *replica* is a periodic copy of the volume on another node. Volumes that share a pod move together, which
-`move_groups` coordinates. A `Write` step stores the changed record, a `RunJob` step sends commands to the
-nodes' agents (their kubelets), and a `Wait` step lasts until a given time or until something changes. A node
-is *lost* while its agent is not connected to the control plane.
+`move_groups` coordinates. A `Write` step stores the changed record, and a `Wait` step lasts until a given
+time or until something changes. A `RunJob` step sends commands to the nodes' agents (their kubelets); it
+creates no Kubernetes Job. A node is *lost* while its agent is not connected to the control plane.
 
 Besides the task, the record has the `snapshots`, the `chores`, the outcome of the last task (`ended`), the
 existing `replica`, and the `replica_node` to which the next replica is copied.
@@ -32,9 +32,9 @@ those of the monotonic clock, and `observed.wall_seconds` is the Unix time.
 A volume's directory on a node has subfolders: DATA_FOLDER with the live data, COPY_FOLDER with the last
 complete copy of it (such as the replica), and those of the snapshots. A `Copy` is the record's entry for a
 snapshot or the replica: its name, node, folder and time. `observed.new_snapshot` only builds such an entry,
-and `copies.named` finds one. A chore has a node, a description of the data, and the folders to `remove`. A
-chore with a `Copy` in `keep` preserves the node's old data of the volume in the folder `keep.folder`, and
-then adds that `Copy` to the record.
+and `copies.named` looks one up by name. A chore has a node, a description of the data, and the folders to
+`remove`. A chore with a `Copy` in `keep` preserves the node's old data of the volume in the folder
+`keep.folder`, and then adds that `Copy` to the record.
 """
 
 from dataclasses import replace
@@ -184,7 +184,7 @@ def _why_node_unsuitable(observed: VolumeObserved, task: Task) -> str:
     node = next((each for each in observed.nodes() if each.metadata.name == task.node), None)
     if node is None:
         return f'there is no node "{task.node}"'
-    # `why_unfit` tells why the volume's pods could not follow it to the node.
+    # `why_unfit` tells why the volume's pods could not run on the node, as in "is cordoned".
     why = observed.why_unfit(node) if task.verb != record.SNAPSHOT and task.node != observed.node else ""
     return f'node "{task.node}" {why}' if why else ""
 
@@ -241,8 +241,8 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
             RunJob(_job(task), [commands], partial(_record_install, observed, copies, task))
         )
     if task.ready == task.stage:
-        # `_record_copy` has set `ready`: this stage's copy is done. Volumes that move together enter each
-        # stage together, so wait while this one is ahead of the others.
+        # `ready` names the stage whose copy is done (see `_record_copy`). Volumes that move together enter
+        # each stage together, so wait while this one is ahead of the others.
         return Wait() if move_groups.is_ahead(observed, task) else _next_stage(observed, copies, task)
     if task.stage == record.STOPPING:
         # Wait for the pods that used the volume when the hold began. Newer pods cannot start during the hold,
@@ -374,6 +374,7 @@ def _succeed(copies: Copies, task: Task, reason: str, message: str) -> Write:
 
 def give_up(observed: VolumeObserved, why: str) -> Write:
     """Ends the task as failed, and with it the hold. The volume stays on its node."""
+    # This parses the record again, so any changes that the caller has made to its own copy are discarded.
     copies = observed.copies()
     task = copies.task
     assert task is not None
@@ -387,6 +388,7 @@ def give_up(observed: VolumeObserved, why: str) -> Write:
         if task.verb == record.RESTORE:
             chore.remove.append(record.RESTORED_FOLDER)
         if task.stage == record.INSTALLING:
+            # The install may already have set the node's old data aside. The chore then records the snapshot.
             chore.keep = _displaced_data_snapshot(observed, task)
         if chore not in copies.chores:
             copies.chores.append(chore)
