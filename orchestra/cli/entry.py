@@ -21,13 +21,13 @@ def main() -> int:
     from orchestra.base.startup.fast_imports import use_fast_imports
     from orchestra.base.startup.garbage_collection import pause_collections, skip_last_collections
 
-    # These calls save time. This one turns off the cyclic garbage collector, until an event loop is started.
+    # To save time, the cyclic garbage collector stays off until an event loop is started.
     pause_collections()
-    # An import hook loads Orchestra's modules directly from their .pyc files.
+    # Installs an import hook that loads Orchestra's modules directly from their .pyc files.
     use_fast_imports()
     from orchestra.cli.main import main as run
 
-    # Python then skips its garbage collection at exit.
+    # Keeps Python from collecting cyclic garbage at exit.
     skip_last_collections()
     signal.signal(signal.SIGINT, signal.default_int_handler)
     code = run()

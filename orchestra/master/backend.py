@@ -89,7 +89,7 @@ class StoreBackend(Protocol):
         """Starts tasks that only the leader runs. The supervisor stops them when the leadership ends.
 
         `recorder` records Kubernetes Events. One task takes scheduled backups, and uses `items` to read the
-        data outside the store: the built-in registry's images and the files in PersistentVolumes.
+        data outside the store: the built-in registry's images, and PersistentVolumes on the nodes' disks.
         """
         ...
 

@@ -168,7 +168,7 @@ def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) ->
 
 
 def _as_json_schema(message: Schema) -> dict[str, Any]:
-    """Converts a built-in message to a JSON schema. The extra key `$name` holds a field's type name."""
+    """Converts a built-in message to a JSON schema. The extra key `$name` is the type name to print."""
     fields = {
         field.name: {
             **(_as_json_schema(field.schema) if field.schema is not None else {}),
@@ -181,10 +181,10 @@ def _as_json_schema(message: Schema) -> dict[str, Any]:
 
 
 async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str]) -> str:
-    # `kind.served` comes from the server's list of kinds, which omits the JSON schemas. So fetch this one.
+    # `kind.served` is the kind's entry in the server's list of kinds. That list omits the JSON schemas.
     description = await session.client.kind(kind.served.resource, with_schema=True)
-    # The schemas of the top-level fields that every object has, and that a CustomResourceDefinition may leave
-    # out. They belong to no particular message, so `field_doc` gets no message name.
+    # The top-level fields that every object has, and that a CustomResourceDefinition may leave out.
+    # Their descriptions are the same for all kinds, so `field_doc` needs no kind or message.
     common_fields = {
         name: {"type": "string", "description": field_doc(kind=None, message="", field=name)}
         for name in ("apiVersion", "kind", "metadata")

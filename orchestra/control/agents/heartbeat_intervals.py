@@ -48,7 +48,7 @@ class Pace:
         return _failure_detection_ms(self.keepalive) - _failure_detection_ms(SESSION_KEEPALIVE)
 
     def message(self) -> agent.Pace | None:
-        """Returns the pace as it is sent to an agent, or None for a small cluster."""
+        """Returns the ping settings for the Welcome message, or None for a small cluster."""
         if not self.is_large:
             return None
         return agent.Pace(
@@ -63,8 +63,8 @@ _LARGE_PACES: Final = (
     (25, Pace(20_000, LARGE_CLUSTER_KEEPALIVE, lease_extension_ms=LEASE_EXTENSION_MS_MAX)),
     (10, Pace(15_000, Keepalive(3000, timeout_ms=4000, without_calls=True), lease_extension_ms=30_000)),
     (3, Pace(10_000, Keepalive(interval_ms=2000, timeout_ms=3000, without_calls=True))),
-    # Keep this `timeout_ms` above a small cluster's. An agent derives extra time for connecting from the
-    # difference, and needs it while the master is busy with other agents' TLS handshakes.
+    # Keep this `timeout_ms` above a small cluster's. Agents lengthen their connect timeout in proportion to
+    # the difference, and need that time while the master is busy with other agents' TLS handshakes.
     (1, Pace(5000, Keepalive(interval_ms=1000, timeout_ms=2500, without_calls=True))),
 )
 

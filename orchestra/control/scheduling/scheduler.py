@@ -8,13 +8,13 @@ their writes concurrently.
 A "shape" has the fields of a pod that affect scheduling. A pod's "key" is its namespace/name, and a "claim"
 is a PersistentVolumeClaim. The cache has these parts:
 
-- `view` is the model of nodes and pods, and `cycle` the algorithm that chooses a node in it.
+- `view` is the model of nodes and pods. `cycle` (the scheduling cycle) filters and scores its nodes.
 - `queue` has the keys of the pending pods. `unschedulable` groups those that fit no node by their shape.
 - `dirty` has the objects with changes to apply, as (numeric id of the kind, namespace, name).
 - `reserved` has the pods that the view has on a node, but that the informer still shows as unbound.
 - `uids` has each pod's uid by its key.
-- `previous_nodes` has the node on which a pod was reserved. Each attempt to place a pod first releases its
-  reservation. If the attempt is interrupted, the next one still finds that node here, and tries it first.
+- `previous_nodes` has the node on which a pod was reserved. An attempt to place a pod first releases that
+  reservation. If the attempt is interrupted, the next one still finds the node here, and tries it first.
 - `assumed` has the pods whose binding is being written, or has not reached the informer yet.
 - `preparing` has the pods that cannot be bound yet, and for which `Binder.prepare` is making other writes: it
   evicts their victims, requests their volumes, or reports them as unschedulable.
@@ -92,8 +92,8 @@ class _Attempt(NamedTuple):
     # The node on which the pod is now reserved, or None.
     node: str | None
     # The constraints of the pod's claims. If no node fits without preemption, `needs.obstacle` says why.
-    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` has an
-    # item for each node disk that is too full for those volumes, with the space that they would need there.
+    # `needs.unbound` has the claims that get their volumes only once a node is chosen. `needs.refused` lists
+    # the nodes' local disks that are too full for those volumes, each with the space that is needed on it.
     needs: VolumeNeeds
     # The victims that have to leave `node` first, or None.
     preemption: Preemption | None
@@ -215,7 +215,7 @@ class Scheduler:
 
     async def _wait_synced(self) -> None:
         """Waits until all informers have synced, except that of the pods."""
-        # `budgets` is the informer of the PodDisruptionBudgets.
+        # `budgets` is the informer of the PodDisruptionBudgets. `_volumes.informers` includes the pods' one.
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._csi_informers
         informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others)
         for informer in informers:
@@ -337,9 +337,9 @@ class Scheduler:
             writes.append(partial(self._binder.bind, pod, node))
             return True
         # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
-        # `cache.retry_after_changes` retries a pod once it fits a node. But its check does not cover volumes,
-        # NetworkPolicies or preemption. A pod that depends on those is instead retried by
-        # `queue.retry_unschedulable`, after every change that might help.
+        # `cache.retry_after_changes` retries a pod once it fits a node. But its check does not cover volumes
+        # (`volume_nodes`), NetworkPolicies (`policy`) or preemption. A pod that depends on those is instead
+        # retried by `queue.retry_unschedulable`, after every change that might help.
         is_retried_by_cache = (
             rejected_shape is not None
             and not rejected_shape.volume_nodes

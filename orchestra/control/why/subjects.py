@@ -91,7 +91,7 @@ class SubjectBuilder:
             )
         # Either all pods of a subject use claims or none does, so it is enough to check the first.
         if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
-            # The reader caches `storage`, so the simulation will see the claims that are added to it below.
+            # The simulation later gets this same `storage` from the reader, with the claims added below.
             storage = await self._reader.read_storage(obj.metadata.namespace)
             if kind_of(subject.source) is kinds.STATEFUL_SET:
                 stateful_set = cast("apps.StatefulSet", subject.source)
@@ -147,7 +147,7 @@ class SubjectBuilder:
         return await self._add_replicas(SchedulingSubject(obj), owner, wanted)
 
     async def _owned_pods(self, owners: Sequence[ApiObject], namespace: str) -> list[core.Pod]:
-        """Returns the active pods of the given controllers, newest first: the order of their deletion."""
+        """Returns the active pods of the given controllers, newest first, as a scale-down deletes them."""
         uids = {each.metadata.uid for each in owners}
         owned = []
         for pod in await self._reader.pods(namespace):
@@ -239,7 +239,7 @@ class SubjectBuilder:
         subject, revision = await self._add_pods_by_revision(
             obj, SchedulingSubject(obj, order=ReplacementOrder.BY_NAME, unavailable=1, rolls=rolls)
         )
-        # `new_pod` below takes its input in this form. The empty tuple stands for the existing pods.
+        # `new_pod` needs the StatefulSet and its revisions. It does not need the existing pods, hence `()`.
         observed = stateful_sets.StatefulSetObserved(
             obj, (), [apps.ControllerRevision(metadata=meta.ObjectMeta(name=revision))]
         )

@@ -1,4 +1,4 @@
-"""Uploads a whole image to a registry, and looks up an image in a registry, for the command line.
+"""Uploads an image to a registry, and looks one up in a registry. The `orchestra` CLI uses this module.
 
 An `ImageTree` is either an OCI manifest with its blobs (config and layers), or an index with one further tree
 for each image that it lists. Its `data` is the bytes of that manifest or index.
@@ -102,8 +102,8 @@ async def find(
                 errors.append(error)
         if errors and not (may_lack and chosen):
             raise errors[0]
-        # Keep all manifests of a chosen platform: an image that uses the node's own Python may have been
-        # built for several Python versions.
+        # Keep all manifests of a chosen platform. Orchestra can build images that contain no Python and use
+        # the one installed on the node, and an index may have one such image for each Python version.
         kept = {each.digest for each in root.parsed.manifests if each.platform in chosen}
         unwanted = {each.digest for each in root.parsed.manifests} - kept
 

@@ -1,4 +1,4 @@
-"""The API strategy for Role: its rules for writes, and how it is printed.
+"""The API strategy for Role: how it is validated, documented and printed.
 
 A Role is a set of RBAC permissions in one namespace. The base class in `strategy.py` documents each attribute
 and hook of a strategy.

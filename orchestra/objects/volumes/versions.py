@@ -14,8 +14,8 @@ from orchestra.pb import storage
 
 # These are annotations of a volume. VERSION has the form GENERATION.SERIAL; see `Version`.
 VERSION: Final = "orchestra.dev/version"
-# Tells the user what `volume_recovery` has found, for example that the store lacked the volume, or named the
-# wrong node for it. It stays until a user removes it.
+# Tells the user what `volume_recovery` has found, for example that the volume was missing from the store, or
+# that its data is on another node than the store said. It stays until a user removes it.
 FOUND: Final = "orchestra.dev/found"
 # Why the volume's node cannot make the volume available.
 FAILURE: Final = "orchestra.dev/failure"
@@ -24,12 +24,12 @@ FAILURE: Final = "orchestra.dev/failure"
 class Version(NamedTuple):
     """The version of a volume. Versions compare as tuples, and the greater is the newer."""
 
-    # How often the volume's data was replaced, or moved to another node.
+    # How often the volume's data was replaced, or moved to another node. This is not metadata.generation.
     generation: int
     # Rises with each call of `advance`, such as when a snapshot of the volume is added or removed. A new
     # generation does not reset it.
     serial: int
-    # `spec.capacity` in bytes. A volume never shrinks, so a larger size is newer.
+    # `spec.capacity` in bytes; it is not in the annotation. A volume never shrinks, so a larger one is newer.
     size: int
 
 

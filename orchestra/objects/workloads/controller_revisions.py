@@ -47,7 +47,7 @@ def template_in(revision: apps.ControllerRevision) -> core.PodTemplateSpec | Non
     if not isinstance(template, dict):
         return None
     template.pop("$patch", None)
-    # Without `strict`, unknown fields are ignored. `problems` lists the values that could not be decoded.
+    # `strict=False` ignores unknown fields. `problems` lists the values that could not be decoded.
     decoded = decode(core.PodTemplateSpec, template, strict=False)
     return None if decoded.problems else decoded.message
 

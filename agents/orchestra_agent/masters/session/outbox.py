@@ -36,8 +36,7 @@ _PODS_PER_MESSAGE: Final = 500
 class AgentOutbox:
     """The unsent reports and Events. It sets `changed` whenever something should be sent at once.
 
-    It holds at most one report for each pod and volume, and 512 Events. The oldest Event of type Normal is
-    dropped first.
+    It holds at most one report for each pod and volume, and _EVENTS_MAX Events.
     """
 
     def __init__(self, changed: asyncio.Event) -> None:
@@ -63,7 +62,7 @@ class AgentOutbox:
         # Grows with each pod report. A heartbeat requests a receipt by sending this number, and the receipt
         # echoes it in its `id`. It starts at 1, because 0 in a heartbeat means that no receipt is requested.
         self.pod_report_count = 1
-        # The digest of the valid receipt, or b"" if there is none.
+        # The digest of the last receipt, or b"" if there is none or a pod has been reported since.
         self._receipt = b""
 
     def report(self, report: wire.PodReport) -> None:
@@ -85,12 +84,13 @@ class AgentOutbox:
     def use_receipt(self, register: wire.Register) -> list[wire.PodReport]:
         """Replaces the pod reports in `register` by the receipt, if any. Returns the removed reports.
 
-        The reports of finished pods and of static pods stay in `register`: a receipt does not cover them.
+        A receipt does not cover static pods, or `finished` pods (whose processes have ended and whose
+        resources are released). Their reports stay in `register`.
         """
         if not self._receipt:
             return []
         register.receipt = self._receipt
-        # This count includes the pods whose reports are removed below.
+        # The leader accepts the receipt only if it has this many pods on the node, counting the omitted ones.
         register.pod_count = len(register.pods)
         covered: list[wire.PodReport] = []
         others: list[wire.PodReport] = []
@@ -130,7 +130,7 @@ class AgentOutbox:
 
     @property
     def has_events(self) -> bool:
-        """Whether Events are queued. Those that precede a container's start do not set `changed`."""
+        """Whether Events are queued, including those that have not set `changed`."""
         return bool(self._events)
 
     def report_node(self, report: wire.NodeReport) -> None:

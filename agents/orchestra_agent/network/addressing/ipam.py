@@ -73,7 +73,7 @@ class AddressPool:
                 )
             # Prefer the address that has been free longest, because clients and other nodes may still use
             # the address of a pod that has just ended. Addresses that were not freed since the agent started
-            # come first, round-robin. The first allocation begins after the highest number in use.
+            # come first, round-robin. The pool's first allocation begins above the highest number in use.
             if not self._last_number:
                 used = (address - base for address in self._by_uid.values())
                 self._last_number = max((each for each in used if each in numbers), default=0)

@@ -56,9 +56,9 @@ class PodLinks:
     """The parts of the node's network that pods use. `NodeNetwork` creates this object and configures it."""
 
     def __init__(self, catalog: ServiceCatalog | None = None, proxy: NodePortProxy | None = None) -> None:
-        # Normally nftables rules forward hostPorts. But a node agent that is not root (`is_rootless`) can
-        # create rules only in a network namespace of its own, which connections to the machine never enter.
-        # Such an agent also needs `proxy`, which listens on the machine's ports and relays to the pods.
+        # Normally nftables rules forward hostPorts. But a node agent that is not root (`is_rootless`) keeps
+        # the pod network and its rules in a separate network namespace, which connections to the machine
+        # never enter. It also needs `proxy`, which listens on the machine's ports and relays to the pods.
         self._proxy = proxy if netns.pod_network.is_rootless else None
         # References to running tasks, so that they are not garbage collected.
         self._proxy_syncs: set[asyncio.Task[object]] = set()
@@ -128,7 +128,7 @@ class PodLinks:
     async def wait_for_starts(self) -> None:
         """Waits for a pause in a burst of pod starts, but for two seconds at most.
 
-        `routing/node_routes.py` calls this before it checks all pods' devices, which would block new pods.
+        `routing/node_routes.py` calls this before it syncs routes and devices, as a sync delays new pods.
         """
         for _ in range(_START_PERIODS_MAX):
             if time.monotonic() >= self._last_connect_at + _POD_START_SECONDS:
@@ -165,8 +165,8 @@ class PodLinks:
     ) -> None:
         """Forwards hostPorts to a pod. The rules take effect at the next call of `self.rules.sync`.
 
-        Each `containerPort` must be the port on which the container really listens. That can differ from the
-        manifest: if two containers of a pod declare the same port, Orchestra assigns another to one of them.
+        Each `containerPort` must be the port on which the container really listens, even if its manifest
+        declares another one.
         """
         # "Extra" frontends are those that do not come from a Service.
         self.rules.set_extra_frontends(uid, lambda layout: host_port_frontends(layout, addresses, ports))

@@ -53,8 +53,8 @@ class AddressClasses:
         self._pieces: dict[_Span, AddressClass] = {}
         # The same as a list for binary search: (IP version, first, end, number of the class).
         self._sorted: list[tuple[int, int, int, int]] = []
-        # Class numbers start after ANY_CLASS, and are never reused. `table.py` also numbers the sets of
-        # allowed ports, and its rules would confuse a class and a port set that had the same number.
+        # Class numbers start after ANY_CLASS (1), and are never reused. `table.py` also numbers the sets of
+        # allowed ports. Its look-ups store both kinds of number in one packet field, so they must differ.
         self._free_numbers = (each for each in count(2) if not _could_be_port_set_number(each))
         # Since the last `take_changes`: the classes that were created, and those that have lost a reference.
         self._created: dict[AddressClass, int] = {}
@@ -74,9 +74,12 @@ class AddressClasses:
                 numbers.append(number)
         return numbers
 
-    def set_members(self, peers: Mapping[str, AddressClass]) -> Iterator[SetChange]:
-        """Sets the groups of each address in `peers`, and yields the changes of the table's maps."""
-        for address, new in peers.items():
+    def set_members(self, groups_by_address: Mapping[str, AddressClass]) -> Iterator[SetChange]:
+        """Sets the groups of some addresses, and yields the changes of the table's maps.
+
+        `groups_by_address` has all the groups that each of these addresses is in from now on.
+        """
+        for address, new in groups_by_address.items():
             if (old := self._members.get(address, frozenset())) == new:
                 continue
             if old:

@@ -185,7 +185,7 @@ class ConnectionGate:
             self._release_batch()
 
     def close(self) -> None:
-        """Lets all connections pass, because the port was removed or its Service can no longer sleep."""
+        """Retires the gate, and lets all connections pass. The port is gone, or the Service cannot sleep."""
         self.update(is_asleep=False, endpoints=())
         self.release()
 
@@ -209,7 +209,7 @@ class ConnectionGate:
     async def _open_when_listening(self) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._held.hold_s):
-                # This also returns once the lambda has no endpoints, as when no connection is held any more.
+                # Once no connection is held, the lambda returns no endpoints, which ends the probing.
                 await until_listening(lambda: self._endpoints if self.waiting else (), self._sources)
         self.is_shut = False
         self._probe_task = None

@@ -23,7 +23,7 @@ _CACHED_MAX: Final = 32
 class TrustBundles:
     """Builds a ConfigMap with the certificates that each clusterTrustBundle projection selects.
 
-    The owner of this object must call `clear_cache` for each change in `informer`.
+    The caller must subscribe to `informer`, and call `clear_cache` on each change.
     """
 
     def __init__(self, informers: Informers) -> None:

@@ -59,7 +59,7 @@ class ImagePeers:
 def _url(report: agent.ImageReport) -> str:
     """Returns the URL at which a node serves images, or "" if its report is invalid.
 
-    The URL is built from checked parts, because a node must not make others request a path of its choice.
+    Each part is checked, so that a node cannot make other nodes request an arbitrary path such as `/admin`.
     """
     # "%" would begin the zone of an IPv6 address, for which `ip_address` accepts almost any text.
     if not _SECRET.fullmatch(report.secret) or not 0 < report.port < 1 << 16 or "%" in report.address:

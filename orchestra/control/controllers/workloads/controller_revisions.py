@@ -53,7 +53,8 @@ class RevisionHistory:
         ownership = plan_ownership(owner, self._dependents.owned_or_adoptable(owner))
         await self._dependents.adopt_and_release(owner, ownership)
         history = oldest_first(ownership.owned)
-        # The callback tells whether a name is taken. The result has no uid if it is a new revision.
+        # The callback tells whether a name is taken in the owner's namespace. `newest` has no uid if it has
+        # yet to be created.
         newest = revision_for_template(owner, history, lambda name: self.cache.get(key[0], name) is not None)
         if newest not in history[-1:] and not owner.metadata.HasField("deletionTimestamp"):
             write = self._writes.update if newest.metadata.uid else self._writes.create

@@ -45,7 +45,7 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
             caught_up()
             tasks.start("fronts", Controller("ingress", fronts, workers=2).run)
             tasks.start("status", Controller("ingress", status, context.settings.workers).run)
-            # Delays the first status of a new Ingress until the nodes' proxies have applied its routes.
+            # Queues a new Ingress for its first status once the nodes' proxies have applied its routes.
             tasks.start("new", status.queue_new_when_applied)
             # Queues the Ingresses whose status is outdated because the proxies' addresses have changed.
             tasks.start("sweep", status.sweep)

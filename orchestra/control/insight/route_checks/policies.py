@@ -55,7 +55,7 @@ class ProxyPolicies:
     async def check(self, pod: core.Pod, address: str, port: int) -> Observation | None:
         """Returns a finding for the user if the policies block the proxy from a pod's TCP port, or None.
 
-        `address` is the pod's IP address. It only selects between IPv4 and IPv6.
+        `address` is the pod's IP address, and is used only to tell whether the connection is IPv4 or IPv6.
         """
         namespace = pod.metadata.namespace
         names = sorted((await self._selections_of(namespace)).policy_names(pod))
@@ -69,7 +69,7 @@ class ProxyPolicies:
         isolating = []
         # NetworkPolicies are additive, so they can be evaluated one at a time.
         for name in names:
-            # API responses have a time budget in each event loop iteration. This pauses if it is spent.
+            # A diagnosis answers an API call. This yields once the loop's time budget for those is spent.
             await yield_if_due(for_response=True)
             if (policy := self._policies.get(namespace, name)) is None:
                 continue

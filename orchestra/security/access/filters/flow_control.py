@@ -54,7 +54,7 @@ _TIMER_RESOLUTION_SECONDS: Final = 0.001
 
 
 class _Request(Ticket, FlowAccount):
-    """A request's queuing state (`Ticket`), and the hooks for the code that serves it (`FlowAccount`).
+    """A request's queuing state (`Ticket`), and methods for the code that serves it (`FlowAccount`).
 
     That code finds this object in CURRENT_FLOW_ACCOUNT. It calls `release_seat` before a long wait, such as
     for a webhook.
@@ -86,14 +86,14 @@ class FlowControl:
     def __init__(self) -> None:
         self.pacing = Pacing()
         self._seats = Seats()
-        # The caches of FlowSchemas and of PriorityLevelConfigurations. It is empty before `attach`.
+        # The informers of FlowSchemas and of PriorityLevelConfigurations, or () before `attach`.
         self._caches: tuple[Informer[Any], ...] = ()
         # None after a change of those objects. The next request rebuilds it.
         self._classifier: FlowClassifier | None = None
         # Fires when the next delayed step is due.
         self._step_timer: asyncio.TimerHandle | None = None
-        # Fires periodically while requests wait for a seat. A request that has a seat, but has waited for I/O
-        # for IDLE_SECONDS, then loses its seat to one of them and continues without one.
+        # Fires periodically while requests wait for a seat. In their levels, a request that has been waiting
+        # for I/O for IDLE_SECONDS then loses its seat, and continues without one.
         self._idle_timer: asyncio.TimerHandle | None = None
 
     def attach(self, cache_of: Callable[[Any], Informer]) -> None:
@@ -116,7 +116,10 @@ class FlowControl:
         return self._classifier
 
     def classify(self, user: User, attributes: Attributes) -> FlowClass:
-        """Returns a request's FlowSchema and level. Pass the result to `run` without an await in between."""
+        """Returns a request's FlowSchema and level.
+
+        Pass the result to `run` without an await in between, during which the level could be removed.
+        """
         return (self._classifier or self._configure()).classify(user, attributes)
 
     async def run(

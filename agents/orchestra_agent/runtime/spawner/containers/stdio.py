@@ -88,7 +88,7 @@ def _pipes(*, stdin: bool, large: bool = False) -> Stdio:
 
 
 def _terminal(rows: int, columns: int, root: str) -> Stdio:
-    """Creates a terminal for the container with this root. A size of 0 is not applied. Raises: OSError."""
+    """Creates a terminal in the /dev/pts under `root`. A size of 0 is not applied. Raises: OSError."""
     try:
         master, slave = _terminal_in(root)
     except OSError:
@@ -127,7 +127,7 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
         return _one_pipe()
     if streams["tty"]:
         config["env"] = {"TERM": "xterm", **config["env"]}
-        # `of_image` is true if the container's root file system is an image, and not the node's files.
+        # `of_image` is whether the container runs an image. Orchestra can also run the node's own programs.
         if config["security"] and config["security"]["of_image"]:
             # Like containerd, override the container's own TERM, which is often "dumb".
             config["env"]["TERM"] = "xterm"

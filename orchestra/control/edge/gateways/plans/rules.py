@@ -72,7 +72,8 @@ class RouteRules:
         # The route's status condition ResolvedRefs. It starts as true (RESOLVED). The first
         # UnresolvedReference replaces it with the false condition that this exception carries.
         self.resolved = RESOLVED
-        # For each rule that is invalid or unsupported, and therefore answers 500: its field path and why.
+        # The field path and the error of each invalid or unsupported rule, for the route's status. "Dropped"
+        # is the Gateway API's term. Such a rule stays in `self.rules`, but answers 500.
         self.dropped: list[str] = []
         rule_specs = route.spec.get("rules", ())
         for index, rule in enumerate(rule_specs):
@@ -165,7 +166,7 @@ class RouteRules:
     def _named_matches(self, spec: Iterable[Json], *, ignores_case: bool) -> list[routes.Match]:
         """Compiles the matches of headers or of query parameters.
 
-        Only the first match for each name counts. The result is sorted, so that equal sets compare equal.
+        Only the first match for each name counts. The result is sorted, so that their order has no effect.
         """
         first: dict[str, Json] = {}
         for each in spec:
@@ -185,6 +186,7 @@ class RouteRules:
     def _is_valid(self, pattern: str) -> bool:
         """Whether a pattern compiles. The rule's first error is stored in `_pattern_error`."""
         try:
+            # `spend` is called with the cost of compiling, and may abort the work by raising.
             compile_pattern(pattern, spend=self._count_instructions, only_validate=True)
         except PatternError as error:
             self._pattern_error = self._pattern_error or str(error)
