@@ -1,8 +1,9 @@
-"""Encrypts the Secrets that a node saves on disk, so that a backup of their folder has none in plain text.
+"""Encrypts the Secrets that a node saves on disk.
 
 The node agent (Orchestra's kubelet) saves the objects that its pods need with `local_store.py`, which calls
 this module. The key is on the same disk, since the node has to boot without the control plane. But it is in
-another folder, with the node's credentials (`IdentityFiles`), which only the agent's user can read.
+another folder, with the node's credentials (`IdentityFiles`), which only the agent's user can read. So a
+backup of only the saved objects reveals no Secret.
 
 Both functions do blocking I/O.
 """

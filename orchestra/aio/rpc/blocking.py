@@ -130,7 +130,7 @@ class BlockingChannel:
                 left = deadline - time.monotonic()
                 if left <= 0:
                     raise BlockingCallError("the answer takes too long")
-                self._exchange(call, min(left, self._read_timeout_seconds))
+                self._write_and_read(call, min(left, self._read_timeout_seconds))
             trailing = call.end()
             return call.messages.take(), trailing
         except (OSError, Http2Error, BadMessage) as error:
@@ -147,10 +147,10 @@ class BlockingChannel:
         try:
             while call.trailers is None:
                 try:
-                    self._exchange(call, self._keepalive.interval_ms / 1000)
+                    self._write_and_read(call, self._keepalive.interval_ms / 1000)
                 except TimeoutError:
                     self._http2.control.ping(_PING)
-                    self._exchange(call, self._keepalive.timeout_ms / 1000)
+                    self._write_and_read(call, self._keepalive.timeout_ms / 1000)
                 while call.messages:
                     yield call.messages.take()
             call.end()
@@ -164,7 +164,7 @@ class BlockingChannel:
         stream = sender.open()
         # The encoded headers that are the same for every call of the method. "orchestra" is the user agent.
         block = fixed_request_block(method, self._authority, self._scheme, "orchestra")
-        # The timeout and the metadata follow them.
+        # The headers with the timeout and the metadata differ for each call, and are appended.
         sender.send_headers(
             stream, block + per_call_request_block(self._response_seconds if is_unary else None, metadata)
         )
@@ -176,7 +176,7 @@ class BlockingChannel:
             stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
         )
 
-    def _exchange(self, call: "_Response", seconds: float) -> None:
+    def _write_and_read(self, call: "_Response", seconds: float) -> None:
         """Writes all pending output, reads from the socket once, and passes the resulting events to `call`.
 
         Raises: BlockingCallError, OSError, Http2Error, BadMessage.

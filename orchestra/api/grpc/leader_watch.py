@@ -16,7 +16,7 @@ from orchestra.control.agents.heartbeat_intervals import SESSIONS_MAX
 
 log = get_logger("agents")
 
-# Returns when the leader has changed.
+# An async function that returns when the leader has changed.
 WaitForLeaderChange = Callable[[], Awaitable[None]]
 # Waiters also wake up at this interval. Some changes cause no notification, such as a restored network link
 # to the leader.
@@ -26,7 +26,7 @@ POLL_SECONDS: Final = 1.0
 class LeaderWatch:
     """A context manager that watches for changes of the leader while at least one task is inside it.
 
-    leader_changed: an async function that returns at the next change. If None, only `notify` reports changes.
+    leader_changed: waits for the next change. If None, only `notify` reports changes.
     on_change: is called whenever the leader may have changed.
     """
 

@@ -23,11 +23,11 @@ from orchestra.client import Exchange
 
 _CHUNK_BYTES: Final = 1 << 16
 # Windows has no signal for a resized window, so the size is polled at this interval.
-_RESIZE_SECONDS: Final = 0.25
+_RESIZE_POLL_SECONDS: Final = 0.25
 
 
 def stdin_descriptor() -> int:
-    """Returns the file descriptor of standard input, or one of /dev/null if standard input is closed."""
+    """Returns the file descriptor of standard input. If that is closed, it opens /dev/null instead."""
     try:
         return sys.stdin.fileno()
     except (OSError, ValueError, AttributeError):
@@ -125,7 +125,7 @@ async def copy_streams(
         size = terminal_size(fd)
         with on_signals(("SIGWINCH",), resized.set):
             while True:
-                await (asyncio.sleep(_RESIZE_SECONDS) if IS_WINDOWS else resized.wait())
+                await (asyncio.sleep(_RESIZE_POLL_SECONDS) if IS_WINDOWS else resized.wait())
                 before, size = size, terminal_size(fd)
                 if resized.is_set() or size != before:
                     resized.clear()

@@ -6,15 +6,15 @@ connection. Its `Role` says whether it is a pod, the proxy for Ingresses or the 
 both on each node), anything else on a node, or an address outside the cluster.
 
 `PolicyEvaluator` returns a `SideVerdict` for each direction (egress at the source, ingress at the
-destination). Its `policies` are those that isolate the pod, and its `best_rule` is a `RuleMatch` for the rule
-that allows the connection, or else the rule that comes nearest to allowing it. A "peer" is an entry of a
-rule's `from` or `to`. A RuleMatch has the rule's closest `peer`, how well that matches (`fit`), and whether
-the rule allows the port (`has_port`).
+destination). A verdict's `policies` are those that isolate the pod, and its `best_rule` is a `RuleMatch` for
+the rule that allows the connection, or else the rule that comes nearest to allowing it. A "peer" is an entry
+of a rule's `from` or `to`. A RuleMatch has the rule's closest `peer`, how well that matches (`fit`), and
+whether the rule allows the port (`has_port`).
 
 Nodes translate addresses, so a path has its connection twice: `leaving` as the egress policies see it, and
-`arriving` as the ingress policies see it. A connection's `version` is its IP version. A target's `end` is the
-TrafficEndpoint that finally receives the connection. If the client dials a node port or a hostPort, the
-target's `entry` is the pair (TrafficEndpoint of the dialed node, dialed port).
+`arriving` as the ingress policies see it. A connection's `version` is its IP version. Each of a path's
+`targets` has an `end`: the TrafficEndpoint that finally receives the connection. If the client dials a node
+port or a hostPort, the target's `entry` is the pair (TrafficEndpoint of the dialed node, dialed port).
 
 `cluster` holds the objects that the command has read, and its `note` adds a sentence to the report.
 """
@@ -93,9 +93,9 @@ class ConnectionGroup:
 
 def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[ConnectionGroup]:
     """Evaluates the paths and groups them by their verdicts. Dropped connections come first."""
-    # `api_servers` is needed because Orchestra treats an egress rule for port 443 or 6443 of an API server as
-    # also allowing the port on which that server really listens. The evaluator uses `pods` only to find the
-    # pod that has an IP address. It can be empty here, because the paths already identify their pods.
+    # In Orchestra, an egress rule that allows port 443 or 6443 of an API server also allows the port on which
+    # that server really listens, so the evaluator needs `api_servers`. It uses `pods` only to find the pod
+    # that has an IP address, and the paths already identify their pods.
     evaluator = PolicyEvaluator(
         cluster.policies, pods=(), namespaces=cluster.namespaces, api_servers=cluster.api_servers
     )

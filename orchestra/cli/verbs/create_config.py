@@ -14,8 +14,8 @@ from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.pb import core
 
-_DOCKER_SERVER = "https://index.docker.io/v1/"
-_DOCKER_KEY = ".dockerconfigjson"
+_DOCKER_HUB_URL = "https://index.docker.io/v1/"
+_DOCKER_DATA_KEY = ".dockerconfigjson"
 
 
 async def _create_object(session: Session, obj: core.ConfigMap | core.Secret) -> int:
@@ -96,15 +96,15 @@ async def _create_docker_registry_secret(session: Session) -> int:
         values = sources.collect_values(
             "Secret", literals=(), files=options.from_file, env_files=(), environment={}, warn=session.warn
         )
-        if list(values) != [_DOCKER_KEY]:
+        if list(values) != [_DOCKER_DATA_KEY]:
             raise UsageError(
-                f"--from-file must give the one key {_DOCKER_KEY}: --from-file={_DOCKER_KEY}=PATH"
+                f"--from-file must give the one key {_DOCKER_DATA_KEY}: --from-file={_DOCKER_DATA_KEY}=PATH"
             )
     elif options.docker_username and options.docker_password and options.docker_server:
         config = sources.docker_config(
             options.docker_server, options.docker_username, options.docker_password, options.docker_email
         )
-        values = {_DOCKER_KEY: config}
+        values = {_DOCKER_DATA_KEY: config}
     else:
         raise UsageError(
             "either --from-file or the combination of --docker-username, --docker-password and "
@@ -191,7 +191,7 @@ SECRET_COMMAND = Command(
                 Flag("docker-username", "The user name at the registry."),
                 Flag("docker-password", "The password at the registry."),
                 Flag("docker-email", "The user's e-mail address."),
-                Flag("docker-server", "The registry's URL.", default=_DOCKER_SERVER),
+                Flag("docker-server", "The registry's URL.", default=_DOCKER_HUB_URL),
             ),
             "orchestra create secret docker-registry hub --from-file=.dockerconfigjson=config.json",
             _create_docker_registry_secret,

@@ -7,8 +7,8 @@ these fronts. `ingress/fronts.py` maintains one such Service for all Ingresses, 
 `gateways/status_writer.py` one for each Gateway.
 
 `Proxies` collects what the nodes report about their proxies. Its `front_status` has the nodes that serve a
-front, each with its addresses and the port number there. `OwnWrites` writes objects and remembers each write
-under a key, so that `wait_until_cached` can wait until the informers show it. `unless_gone` ignores the
+front, each with its addresses and the port on which it listens. `OwnWrites` writes objects and remembers each
+write under a key, so that `wait_until_cached` can wait until the informers show it. `unless_gone` ignores the
 failure of a write whose object was deleted or replaced.
 """
 
@@ -143,8 +143,8 @@ class FrontServices:
         node_ports = {port.port: port.nodePort for port in spec.ports if port.nodePort and self.has_pool}
         del spec.ports[:]
         for front in fronts:
-            # For a Gateway, clients connect to `port` of its Service, and the proxies listen on
-            # `target_port`. For other fronts, `target_port` is 0 and the proxies listen on `port`.
+            # Clients connect to `port` of the Service. The proxies listen on `target_port` for a Gateway's
+            # front, and on `port` itself if `target_port` is 0.
             target = intstr.of(front.target_port or front.port)
             port = spec.ports.add(name=_port_name(front), protocol="TCP", port=front.port, targetPort=target)
             if front.port in node_ports:
@@ -155,18 +155,19 @@ class FrontServices:
         statuses = {_port_name(front): self._proxies.front_status(front.name) for front in fronts}
         # This index finds objects by the uid of their controlling owner.
         owned = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
-        stale = {each.metadata.name: each for each in owned if is_front_service(each)}
+        existing = {each.metadata.name: each for each in owned if is_front_service(each)}
         is_every_report_in = all(each.is_known for each in statuses.values())
-        if stale and not is_every_report_in:
+        if existing and not is_every_report_in:
             # Some nodes have not yet reported which fronts they serve, as when this controller has just
             # started. Updating the slices now would remove those nodes' endpoints.
             return
         for wanted in _desired_slices(service, {name: each.nodes for name, each in statuses.items()}):
-            if (live := stale.pop(wanted.metadata.name, None)) is None:
+            if (live := existing.pop(wanted.metadata.name, None)) is None:
                 await self._writes.create(key, wanted)
             elif (live.endpoints, live.ports) != (wanted.endpoints, wanted.ports):
                 await self._writes.mutate(key, live, partial(_replace_endpoints, wanted))
-        for live in stale.values():
+        # The slices that remain are no longer wanted.
+        for live in existing.values():
             await unless_gone(self._writes.delete(key, live))
 
 
@@ -219,8 +220,8 @@ def _desired_slices(
         ports_by_node = {node: ports for node, ports in ports_by_node.items() if len(ports) == most}
     slices: dict[str, discovery.EndpointSlice] = {}
     for (node_name, addresses), ports in sorted(ports_by_node.items()):
-        # The node's first address of each family. Even a loopback address works as an endpoint: a node has
-        # one only in a local cluster (`orchestra up`), where all nodes run on the same machine.
+        # The node's first address of each family. It is a loopback address only in a cluster that runs
+        # entirely on one machine (`orchestra up`), where it works as an endpoint too.
         by_family = {f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses))}
         for family in service.spec.ipFamilies:
             if family not in by_family:

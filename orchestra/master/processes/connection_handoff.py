@@ -29,9 +29,11 @@ _MACHINE_ALPN: Final = bytes([len(MACHINE_PROTOCOL)]) + MACHINE_PROTOCOL.encode(
 def is_from_agent_or_master(first_bytes: bytes, is_secure: bool) -> bool:
     """Returns whether a connection looks like that of a node agent or a master.
 
-    Without TLS (`is_secure` is False) there is no ALPN to tell clients apart, so any HTTP/2 connection
-    counts. The result only chooses a process, and each process authenticates every caller. So a substring
-    search is enough, and the ClientHello need not be parsed.
+    The parent sends such a connection to the child that runs the controllers. A wrong result is no security
+    risk, because every process authenticates its callers. So a substring search of the ClientHello is enough.
+
+    `is_secure` says whether the cluster uses TLS. Without TLS there is no ALPN to tell clients apart, so any
+    HTTP/2 connection counts.
     """
     if first_bytes.startswith(_TLS):
         return _MACHINE_ALPN in first_bytes

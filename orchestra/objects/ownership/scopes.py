@@ -78,24 +78,24 @@ UNOWNED: Final = (
     "managedFields",
     "resourceVersion",
 )
-_UNOWNED: Final = from_paths("metadata", *(f"metadata.{name}" for name in UNOWNED))
+_UNOWNED_PATHS: Final = from_paths("metadata", *(f"metadata.{name}" for name in UNOWNED))
 
 _METADATA = from_paths("metadata")
 _SPEC = from_paths("spec")
 _STATUS = from_paths("status")
-_ALL_BUT_STATUS: Final = from_paths("metadata", "spec")
+_METADATA_AND_SPEC: Final = from_paths("metadata", "spec")
 # The fields that a write ignores, by (subresource, kind). By default, a write to `status` ignores the spec,
 # and any other write ignores the status.
-_IGNORED: Final = {
+_IGNORED_FIELDS: Final = {
     ("", "CertificateSigningRequest"): from_paths("spec", "status"),
     ("approval", "CertificateSigningRequest"): from_paths("spec", "status.certificate"),
     ("status", "CertificateSigningRequest"): from_paths("spec", "status.conditions"),
     ("status", "Deployment"): from_paths("spec", "metadata.labels"),
     ("status", "Pod"): from_paths("spec", "metadata.deletionTimestamp", "metadata.ownerReferences"),
-    ("status", "FlowSchema"): _ALL_BUT_STATUS,
-    ("status", "PriorityLevelConfiguration"): _ALL_BUT_STATUS,
-    ("status", "ValidatingAdmissionPolicy"): _ALL_BUT_STATUS,
-    ("status", "VolumeAttachment"): _ALL_BUT_STATUS,
+    ("status", "FlowSchema"): _METADATA_AND_SPEC,
+    ("status", "PriorityLevelConfiguration"): _METADATA_AND_SPEC,
+    ("status", "ValidatingAdmissionPolicy"): _METADATA_AND_SPEC,
+    ("status", "VolumeAttachment"): _METADATA_AND_SPEC,
 }
 # These subresources store only the listed fields.
 _STORED_FIELDS: Final = {
@@ -122,9 +122,8 @@ class WriteScope(NamedTuple):
     seconds: int
     # Returns the kind's form for an apiVersion, or None if that version is not served.
     form_of: Callable[[str], VersionForm | None]
-    # False if the write ignores changes to the metadata. That is so if a controller or a client of
-    # Orchestra's own gRPC API writes to a built-in kind's subresource other than `scale`, unless it asks for
-    # Kubernetes' exact rules. It is always True for Kubernetes' REST API.
+    # False if the write ignores changes to the metadata. Only controllers and clients of Orchestra's own gRPC
+    # API make such writes, and only to subresources other than `scale`. It is always True for REST requests.
     writes_metadata: bool = True
 
     def without_ignored(self, fields: FieldSet) -> FieldSet:
@@ -143,7 +142,9 @@ class WriteScope(NamedTuple):
         default_ignored = _SPEC if self.subresource == "status" else _STATUS
         if isinstance(self.form, CustomVersionForm):
             return field_sets.outside(fields, default_ignored) if self.form.has_status else fields
-        return field_sets.outside(fields, _IGNORED.get((self.subresource, self.form.kind), default_ignored))
+        return field_sets.outside(
+            fields, _IGNORED_FIELDS.get((self.subresource, self.form.kind), default_ignored)
+        )
 
     def adapt_to_schema(self, entries: Entries) -> Entries:
         """Adapts stored entries to the current schemas. A custom kind's schema may have changed meanwhile.
@@ -183,4 +184,4 @@ class WriteScope(NamedTuple):
 
 def ownable(fields: FieldSet) -> FieldSet:
     """Returns the fields without those that no manager can own."""
-    return field_sets.difference(fields, _UNOWNED)
+    return field_sets.difference(fields, _UNOWNED_PATHS)

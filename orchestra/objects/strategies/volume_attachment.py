@@ -74,7 +74,7 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
 def _validate_inline_volume(errors: FieldErrors, spec: storage.PersistentVolumeSpec, path: str) -> None:
     from orchestra.objects.validation.storage import validate_access_modes
 
-    # `detail` is the text that follows "Required value" in the error for an empty list.
+    # With an empty `detail`, the error for a missing access mode is just "Required value".
     validate_access_modes(errors, spec.accessModes, f"{path}.accessModes", detail="")
     if not spec.persistentVolumeSource.HasField("csi"):
         errors.required(f"{path}.csi", "has to be specified in an inline volume")

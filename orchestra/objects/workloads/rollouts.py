@@ -27,7 +27,7 @@ class RolloutProgress(NamedTuple):
 
 def keeps_pods_running(kind: Kind) -> bool:
     """Whether objects of this kind keep a number of pods running. Jobs do not, because their pods finish."""
-    # A scalable kind has the subresource `scale`. The kinds of CRDs are excluded, even if they have it.
+    # A scalable kind has the subresource `scale`. A custom resource may have it without running any pods.
     return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 

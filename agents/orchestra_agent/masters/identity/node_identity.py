@@ -1,7 +1,7 @@
 """Manages the node's TLS client certificate, and opens the agent's connections to the masters with it.
 
 The agent is the node's daemon, like the kubelet, and the masters are the control plane servers. The
-"authorities" are the cluster's CA certificates. A `version` is a string that identifies one set of them.
+"authorities" are the cluster's CA certificates. `state.version` is a string that identifies one set of them.
 
 `daemon/parts.py` creates one `NodeIdentity`, and the agent's session (its stream to the leading master)
 connects through `dial`. A node without a certificate first joins the cluster, in the subprocess `join.py`.
@@ -54,9 +54,9 @@ _RENEW_BACKOFF_MS: Final = (100, 30_000)
 class NodeIdentity:
     """The node's credentials, with which it joins a cluster and dials the masters.
 
-    A node that has joined never falls back to plain text, because a fake master could then run programs on
-    the node. There is one exception, for a node without a join string whose master is on the same machine.
-    If an open cluster now runs at that master's address, the node accepts it, provided that the master's
+    A node that has joined refuses plain text, because a fake master could otherwise run programs on the node.
+    There is one exception, for a node without a join string whose master is on the same machine. If an open
+    cluster now runs at that master's address, the node connects to it without TLS, provided that the master's
     process belongs to root or to the agent's Unix user.
     """
 
@@ -87,7 +87,7 @@ class NodeIdentity:
         # Set once it is certain that the join string will never work.
         self._permanently_refused = asyncio.Event()
         self._load()
-        # Whether the node joins without a join string, at masters on this machine.
+        # Whether the node joins without a join string. The setting allows that only with local masters.
         self._joins_locally = (
             settings.joins_locally and not settings.join and all(map(is_loopback, settings.masters))
         )
@@ -148,7 +148,8 @@ class NodeIdentity:
                 await channel.connected()
             except ConnectionRefusedError as error:
                 # `advice` returns the cause and how to fix it for a TLS failure, and "" for other failures.
-                # The master may belong to a new cluster, so join again if the settings allow it.
+                # The master may belong to a new cluster. Join again if the node has a new token, or if it
+                # joins locally and its last join was at these same addresses.
                 if advice := causes.advice(str(error).partition(f"{master}: ")[2]):
                     self._must_join = self._has_new_token or (
                         self._joins_locally and self.state.joined_by == self._joined_by
@@ -245,7 +246,7 @@ class NodeIdentity:
         """Saves the masters' addresses in `state` and on the disk whenever they change. Never returns.
 
         `registration.master` is the address of the master that last accepted the agent, and `masters` is the
-        list of all masters that the agent got from it. `version` counts the changes of `registration`.
+        list of all masters that the agent got from it. `registration.version` counts that object's changes.
         """
         while True:
             seen = registration.version
@@ -286,12 +287,12 @@ class NodeIdentity:
     async def _renew_on_connection(
         self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]
     ) -> None:
-        """Calls Renew repeatedly. The master answers each call only once the credentials are out of date."""
+        """Calls Renew repeatedly. The master delays each response until the credentials are out of date."""
         master = session.registration.master
         channel, has_tls = self._channels[master]
         calls: IdentityAsyncStub = stub(channel, pb.DESCRIPTOR.services_by_name["Identity"])
         if not has_tls:
-            # The cluster is open. Renew answers only once TLS is being turned on, and the node can then join.
+            # The cluster is open. Renew does not answer until TLS is being turned on. The node can then join.
             async for _ in calls.Renew(pb.RenewRequest()):
                 self._must_join = self.tls is None
                 await self._join(master)
@@ -300,8 +301,8 @@ class NodeIdentity:
             return
         self.calls = calls
         while True:
-            # The master records the `version` in a Renew request as the authorities that this node uses. So
-            # first replace the pods' tokens, which may still be signed with the key of an older authority.
+            # The master records the `version` in a Renew request as the authorities that this node uses. Each
+            # authority has its own key for signing tokens, so first replace the pods' older tokens.
             await renew_tokens()
             async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
                 if not issued.certificate:

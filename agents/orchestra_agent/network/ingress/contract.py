@@ -19,8 +19,8 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 
 _SerializeRoutes = Callable[[], bytes]
-# Stores the node's routes on disk, so that the agent has them after a restart. Its argument is a function
-# that returns the serialized routes. If the node has no routes, the argument is None.
+# Stores the node's routes on disk, so that the agent has them after a restart. Its argument is a function,
+# so that the routes are serialized only when the file is written. None deletes the stored routes.
 SaveRoutes = Callable[[_SerializeRoutes | None], None]
 
 

@@ -30,8 +30,8 @@ class NodeTokens:
 
     `identity` has the node's credentials, or is None if the node agent runs without a control plane, as in
     tests. `identity.state` is an immutable record that is replaced when the cluster's CA certificates or the
-    masters' addresses change. Both are written into files beside a pod's token, so after such a change every
-    pod's tokens are fetched and written again.
+    masters' addresses change. After such a change every pod's tokens are fetched again, which also rewrites
+    the files beside the automounted token that hold these certificates and addresses.
     """
 
     def __init__(self, identity: NodeIdentity | None = None) -> None:

@@ -3,8 +3,8 @@
 grpcio has one timeout for all connections of a server. But a node agent that stops responding must be
 detected within seconds, while a user's client program may be busy or suspended for minutes. So GrpcioServer
 gives grpcio a short ping interval and a long timeout, and this module closes a connection that has been
-silent for longer than its own ping interval plus timeout. grpcio does not expose its sockets, so they are
-found among the process's file descriptors, and the kernel reports when each socket last received data.
+silent for longer than the interval plus the timeout of its `Keepalive`. grpcio does not expose its sockets,
+so they are found among the process's file descriptors. The kernel reports when each last received data.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from orchestra.base.system.process_sockets import SocketAddress, duplicate, sock
 
 # tcp_info up to its field tcpi_last_data_recv, in milliseconds. Source: linux/tcp.h.
 _TCP_INFO: Final = struct.Struct("=52xI")
-# How often a connection is checked again while it stays open past its timeout because of `allows_pauses`.
+# How often to check a peer that has exceeded its timeout, but is allowed to pause (see `_check`).
 _RECHECK_SECONDS: Final = 5.0
 
 

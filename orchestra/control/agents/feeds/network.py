@@ -60,10 +60,10 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
-        # If this is set, the other nodes treat a test packet that this node does not answer as a fault.
+        # `is_awake` tells the other nodes to treat a test packet that this node does not answer as a fault.
         is_awake=answers_probes(node),
-        # Only an agent that does not run as root sets IDS_LABEL, whose value does not matter here. On its
-        # node, a userspace program receives the VXLAN packets instead of the kernel.
+        # Only an agent that does not run as root sets IDS_LABEL. On its node, a userspace program receives
+        # the VXLAN packets instead of the kernel.
         is_rootless=IDS_LABEL in labels and labels.get(NETWORK_LABEL) == VXLAN,
         # Load balancers should send no new connections to a node that is about to be deleted.
         is_leaving=node.metadata.HasField("deletionTimestamp")

@@ -128,7 +128,7 @@ class _ServedIngress:
     is_applied: bool = False
     # The current problems for which an Event was recorded.
     reported_problems: frozenset[Problem] = frozenset()
-    # Since when it has problems without an Event, by the event loop's clock, or None.
+    # The event loop time at which a problem without an Event was first seen. None if there is none.
     unreported_since: float | None = None
 
 
@@ -145,7 +145,7 @@ class IngressStatusReconciler:
         self._served: dict[Key, _ServedIngress] = {}
         # The Ingresses that are no longer served, and whose status may still have to be cleared.
         self._untracked: dict[Key, _ServedIngress] = {}
-        # The report that is common to all Ingresses. It is None until every ready proxy node has reported.
+        # The report that is common to all Ingresses. It is None until the nodes have listed their fronts.
         self._common_report: StatusReport | None = None
         self._needs_sweep = asyncio.Event()
         # The new Ingresses that wait for the nodes to apply their routes.
@@ -164,7 +164,7 @@ class IngressStatusReconciler:
         ]
 
     def all_keys(self) -> list[Key]:
-        """Returns no keys, because `track()` and `untrack()` queue all of them."""
+        """Returns the keys to reconcile at start-up: none, because `track()` is called for each Ingress."""
         return []
 
     def track(self, key: Key, ingress: networking.Ingress, translation: Translation) -> None:
@@ -256,6 +256,7 @@ class IngressStatusReconciler:
             new, self._new = self._new, {}
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_APPLY_SECONDS):
+                    # Returns once every connected proxy node has applied the current route table.
                     await self._edge.wait_applied()
             for key, served in new.items():
                 served.is_applied = True
@@ -293,6 +294,7 @@ class IngressStatusReconciler:
         """Returns the report for one Ingress: the common report, and the Ingress's own problems."""
         source = source_of(*key)
         proxies = self._edge.proxies
+        # The error with which a proxy has refused the rules of this source, or "".
         rule_error = proxies.refusal_reason(source)
         problems = [*served.problems, *common.problems]
         if rule_error:
@@ -340,7 +342,8 @@ class IngressStatusReconciler:
             self._untracked.pop(key, None)
 
     async def _write(self, ingress: networking.Ingress, status: networking.IngressStatus) -> None:
-        # The write carries the resourceVersion, because the Ingress may have another class by now.
+        # The metadata includes the resourceVersion, so the write fails if the Ingress has changed meanwhile.
+        # It may have moved to an IngressClass that another controller serves.
         wanted = networking.Ingress(metadata=ingress.metadata, status=status)
         written = await self._edge.context.objects.update(wanted, subresource="status")
         # Wait until the informer's cache has this write, so that the next reconcile does not repeat it.

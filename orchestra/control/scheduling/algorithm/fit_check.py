@@ -29,10 +29,10 @@ def why_unplaced(
 ) -> str:
     """Returns the name of a pod that would not fit on `node` and the reason, or "" if all `pods` fit.
 
-    present: the pods that are on the node now. Pods that all of `pods` could preempt are ignored.
+    present: the pods that are on the node now. One is ignored if each of `pods` could preempt it.
     policies: finds the NetworkPolicies that select a pod. In Orchestra, a pod that a NetworkPolicy selects
         fits only on a node that can enforce NetworkPolicies.
-    cluster: the scheduling cycle of the whole cluster. Without it, affinity and spread rules are not checked.
+    cluster: a cycle whose ClusterView has all nodes. Without it, pod affinity and spread are not checked.
     """
     # Terminating pods need no room, and are left out. But if all of `pods` are terminating, they are checked
     # anyway, because the pods that replace them will need the same room.
@@ -52,6 +52,7 @@ def why_unplaced(
     for pod in to_place:
         # The name of one policy that selects the pod, or "".
         policy_name = "" if policies is None else policies.first_of(pod)
+        # Pod affinity and spread depend on other nodes, which `view` lacks. `_why_excluded` checks them.
         shape = without_inter_pod_rules(shape_of(pod, policy_name))
         if why := SchedulingCycle(view).rejection_reason(shape, view.nodes[name]):
             return f'pod "{pod.metadata.name}" ({why})'
@@ -62,7 +63,7 @@ def why_unplaced(
 def _why_excluded(
     cycle: SchedulingCycle, pods: Sequence[core.Pod], to_place: Sequence[core.Pod], name: str
 ) -> str:
-    """Checks affinity and spread in a dry run that removes `pods`, and adds `to_place` to node `name`."""
+    """Checks affinity and spread by temporarily removing `pods`, and adding `to_place` to node `name`."""
     view = cycle.view
     target = cycle.view.nodes[name]
     # Each pod's present node and shape, which are None if it is on no node.

@@ -80,7 +80,7 @@ class EtcdStore:
     ) -> Self:
         """Connects to the cluster with these members, HOST:PORT each.
 
-        `access` holds the TLS settings and the login. The default has neither.
+        `access` holds the TLS settings and the login. The default, OPEN_ACCESS, has neither.
 
         Raises: StoreUnavailable if none answers within timeout_seconds; UsageError for an invalid address.
         """
@@ -231,7 +231,7 @@ class EtcdStore:
         """Runs a transaction in etcd.
 
         Raises: CommandRefused (the base class of etcd's rejections, after which nothing has changed),
-        StoreUnavailable, NoSpace.
+        StoreUnavailable, NoSpace (the store is full).
         """
         check_txn(request)
         message = messages.txn_request(request)
@@ -259,14 +259,14 @@ class EtcdStore:
         return self._watches.watch(key, range_end, start_revision, prev_kv)
 
     async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
-        """Grants a lease, returns its id.
+        """Grants a lease, and returns its id. `lease` is the id to use, or 0 to let etcd choose one.
 
         Raises: LeaseExists, LeaseTtlTooLarge, StoreUnavailable, NoSpace.
         """
         check_lease_ttl(ttl_seconds)
         request = rpc.LeaseGrantRequest(TTL=ttl_seconds, ID=lease)
         try:
-            # Without an id a retry may grant a second lease, which expires unused.
+            # If etcd chooses the id, a retry is harmless: at worst it grants a second lease, which expires.
             answer = await self._connection.call(
                 lambda endpoint, seconds_left: endpoint.lease.LeaseGrant(
                     request, timeout=seconds_left, metadata=endpoint.login.metadata_requiring_leader

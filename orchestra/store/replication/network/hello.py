@@ -2,7 +2,7 @@
 
 The members of the group are the masters (the control plane's servers). The response has the member's cluster
 id and member id, the Raft leader that it knows, the membership, and any problem such as a full disk. A master
-calls Hello on its first start, before it has any data, and later to find out whether it was removed from the
+calls Hello to wait for the other masters of a new cluster, and to find out whether it was removed from the
 group. The Raft leader calls it to find out why a follower does not respond.
 """
 
@@ -49,8 +49,8 @@ async def ask_hello(
     """Calls Hello at all addresses concurrently, and returns the response or the error of each.
 
     A member of a cluster other than `cluster` answers with PreconditionFailed; "" accepts any cluster.
-    `member` is sent in the request, but the server ignores it. `tls` returns the TLS settings for an address,
-    or None for plain text.
+    `member` is the id of the member that is expected to answer. It is sent, but the server does not check it.
+    `tls` returns the TLS settings for an address, or None for plain text.
     """
     request = pb.HelloRequest(cluster=cluster, member=member)
     answers = await asyncio.gather(*(_ask(address, request, timeout_seconds, tls) for address in addresses))

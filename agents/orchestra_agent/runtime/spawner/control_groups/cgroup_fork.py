@@ -34,8 +34,8 @@ def fork_into(group: str) -> int:
 def can_fork_into(group: str) -> bool:
     """Tests whether `fork_into` works, by forking a process that exits at once.
 
-    The test also fails on kernels with this bug: once any `cgroup.kill` file has been written to, they may
-    SIGKILL a process that is forked into an unrelated cgroup. The child then does not exit with status 0.
+    It also returns False if the child is killed. That detects a bug of some kernels: once any `cgroup.kill`
+    file has been written to, they may SIGKILL a process that is forked into an unrelated cgroup.
     """
     # The test uses a new cgroup below `group`, because a cgroup that enables controllers in its
     # cgroup.subtree_control cannot have processes itself.

@@ -25,23 +25,23 @@ RLIMIT_LOCKS = 10
 # A tag is `node_tag << COUNTER_BITS | counter`.
 COUNTER_BITS = 22
 _COUNTER_RANGE = 1 << COUNTER_BITS
-_NODE_BITS = 40
+_NODE_TAG_BITS = 40
 # The number of node marks. They lie above every counter, because a hard limit cannot be below the soft one,
 # and below 2^31 - 1, which some 32-bit kernels take for `unlimited`.
-_NODE_MARKS = (1 << 31) - 2 - _COUNTER_RANGE
+_NODE_MARK_COUNT = (1 << 31) - 2 - _COUNTER_RANGE
 
 
 def new_node_tag() -> int:
-    """Returns a random node tag whose node mark is below this process's hard limit, and so can be set."""
+    """Returns a random node tag whose node mark can be set without raising this process's hard limit."""
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
-    top = 1 << _NODE_BITS
+    top = 1 << _NODE_TAG_BITS
     if hard != resource.RLIM_INFINITY:
         top = min(top, hard - _COUNTER_RANGE)
     return 1 + int.from_bytes(os.urandom(8), "big") % max(1, top - 1)
 
 
 def _node_mark(node_tag: int) -> int:
-    return _COUNTER_RANGE + node_tag % _NODE_MARKS
+    return _COUNTER_RANGE + node_tag % _NODE_MARK_COUNT
 
 
 def limits_of(tag: int) -> tuple[int, int]:
@@ -60,7 +60,7 @@ def mark_from(soft: int, hard: int) -> int:
     if soft == hard > _COUNTER_RANGE:
         # Orchestra 0.3.0 stored the whole tag in both limits. Its containers may still run after an upgrade.
         return mark_of(hard)
-    is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_MARKS
+    is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_MARK_COUNT
     return hard << COUNTER_BITS | soft if is_tag else 0
 
 

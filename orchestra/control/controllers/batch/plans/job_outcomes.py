@@ -46,7 +46,7 @@ def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -
         if ending.verdict is PodVerdict.FAIL_JOB:
             # The pod matches a podFailurePolicy rule with the action FailJob. `matched_rule` describes it.
             return "PodFailurePolicy", ending.matched_rule
-    # With restartPolicy OnFailure, the failures of containers in running pods also count against the limit.
+    # With restartPolicy OnFailure, the limit applies separately to the container failures in running pods.
     if max(tally.failed, sum(map(container_failure_count, active))) > spec.backoffLimit:
         return "BackoffLimitExceeded", "Job has reached the specified backoff limit"
     failed_index_count = len(tally.failed_indexes)

@@ -65,8 +65,7 @@ LIMITS: Final[Mapping[str, ClusterLimit]] = {
 class ClusterLimits(Plugin):
     """Refuses an API request that takes the cluster over one of LIMITS.
 
-    `store` is a client of the cluster's key-value store, which is like etcd. This plugin only reads, so the
-    client's "guards" (preconditions that it adds to writes) do not matter here.
+    `store` is a client of the cluster's key-value store, which is like etcd. This plugin only reads from it.
     """
 
     def __init__(self, store: GuardedStore, decoder: ObjectDecoder) -> None:
@@ -116,7 +115,7 @@ class ClusterLimits(Plugin):
         counts = dict(known)
         for kv in changed.kvs:
             # Decoding many objects would block the event loop, so let other tasks run now and then.
-            # `for_response` says that an API client is waiting, so this does not queue behind controllers.
+            # `for_response` charges the time to the event loop's budget for responses to API calls.
             await yield_if_due(for_response=True)
             try:
                 counts[kv.key] = count(self._decoder.decode(kind, kv))
