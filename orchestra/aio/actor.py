@@ -15,8 +15,8 @@ T = TypeVar("T")
 class Actor(ABC, Generic[T]):
     """Handles messages one at a time. Only the task that executes `run()` touches the actor's state.
 
-    An exception in `receive()` ends `run()`, but the mailbox survives. If `run()` is then called again,
-    `started()` rebuilds the state, and the actor continues with the next message.
+    An exception in `receive()` ends `run()`, but the mailbox survives. If a supervisor then calls `run()`
+    again, `started()` rebuilds the state, and the actor continues with the next message.
     """
 
     def __init__(self, bound: int = 1024) -> None:

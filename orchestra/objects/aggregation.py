@@ -45,7 +45,7 @@ BUILT_IN_PRIORITIES: Final[Mapping[str, tuple[int, int]]] = {
 # The group priority and the version priority of an API that a CustomResourceDefinition defines.
 CUSTOM_PRIORITIES: Final = 1000, 100
 # Unlike in Kubernetes, the masters serve the metrics API themselves unless a metrics-server is available.
-# They create no APIService of this name, because helm would then refuse to install metrics-server's own.
+# They create no APIService for it, because helm would then refuse to install metrics-server's APIService.
 METRICS_API_SERVICE: Final = "v1beta1.metrics.k8s.io"
 # The common name of the client certificate with which a master calls aggregated servers.
 FRONT_PROXY_NAME: Final = "front-proxy-client"
@@ -160,9 +160,9 @@ def parse_resources(text: bytes) -> tuple[DiscoveredResource, ...]:
             _typed_field(each, "kind", str),
             _typed_field(each, "group", str),
             _typed_field(each, "version", str),
-            _valid_strings(_typed_field(each, "verbs", list)),
-            _valid_strings(_typed_field(each, "shortNames", list)),
-            _valid_strings(_typed_field(each, "categories", list)),
+            _utf8_safe_strings(_typed_field(each, "verbs", list)),
+            _utf8_safe_strings(_typed_field(each, "shortNames", list)),
+            _utf8_safe_strings(_typed_field(each, "categories", list)),
         )
         for each in resources
     )
@@ -176,9 +176,9 @@ def _typed_field(parent: object, key: str, type_: type) -> Any:
         return type_()
     if not isinstance(value, type_):
         raise ValueError(f"the field {key} has the wrong type")
-    return _valid_strings([value])[0] if type_ is str else value
+    return _utf8_safe_strings([value])[0] if type_ is str else value
 
 
-def _valid_strings(values: Iterable[object]) -> tuple[str, ...]:
+def _utf8_safe_strings(values: Iterable[object]) -> tuple[str, ...]:
     """Returns the values that are strings, with "?" for each character that UTF-8 cannot encode."""
     return tuple(each.encode(errors="replace").decode() for each in values if isinstance(each, str))

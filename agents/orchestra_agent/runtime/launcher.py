@@ -44,13 +44,17 @@ _SPAWNER = Path(spawner.__file__).parent
 _KILL_TIMEOUT_S = 10.0
 _KILL_PAUSE_S = 0.002
 # File descriptors that a new spawner inherits and keeps open. Only an agent without root has one, which
-# `network/rootless/setup.py` puts here: a socket to a helper process that holds the node's user and network
-# namespaces. The spawner's copy of the socket keeps that helper running for the pods after the agent exits.
+# `network/rootless/setup.py` puts here. Such an agent's pods run in a user and a network namespace that a
+# helper process keeps alive. The descriptor is a socket to that helper, and the spawner's copy of it keeps
+# the helper running after the agent exits.
 HELD_BY_SPAWNER: list[int] = []
 
 
 def spawner_program() -> list[str]:
-    """Returns the command line of this version's spawner. The last argument is a checksum of its code."""
+    """Returns the command line of this version's spawner.
+
+    The last argument is a checksum of its code, by which the agent notices an outdated running spawner.
+    """
     root = str(_SPAWNER.parents[2])
     checksum = _source_checksum(str(_SPAWNER), checksum=0)
     return [sys.executable, "-I", "-S", "-X", "utf8", "-c", _BOOTSTRAP, root, f"{checksum:08x}"]
@@ -164,7 +168,7 @@ def clear_leftovers(data_dir: Path) -> int:
     killed: set[int] = set()
     deadline = time.monotonic() + _KILL_TIMEOUT_S
     while time.monotonic() < deadline:
-        # The pids of the node's container processes, and those of its spawners.
+        # The pids of the node's container processes, and of the spawner and any child it has just forked.
         leftovers = process_tags.leftovers(node_tag)
         spawners = process_tags.spawners(node_tag)
         if not leftovers and not spawners:
@@ -174,7 +178,6 @@ def clear_leftovers(data_dir: Path) -> int:
             process_tags.kill(pid, node_tag)
         killed.update(leftovers)
         time.sleep(_KILL_PAUSE_S)
-    # This removes the cgroups that the dead spawner has left.
     cgroups.clear(node_tag)
     return len(killed)
 
@@ -200,8 +203,8 @@ def _hidden_directories(directory: Path) -> list[str]:
 def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[int, socket.socket]:
     """Starts a spawner. Returns its pid (0 if it is not this process's child) and a connection to it.
 
-    `runtime` is `namespaces`, `host` for plain processes, or `auto`. A spawner without an agent keeps its
-    containers for `linger_s`, or indefinitely if that is negative. Raises: RuntimeFailure.
+    `runtime` is `namespaces`, `host` for plain processes, or `auto`. The spawner stops its containers after
+    `linger_s` without an agent, or never if that is negative. Raises: RuntimeFailure.
     """
     with contextlib.suppress(FileNotFoundError):
         files.socket_path.unlink()

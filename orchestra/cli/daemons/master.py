@@ -19,8 +19,8 @@ def run_master_command(session: Session) -> int:
     """Runs a master until it is stopped. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
-    # This imports `cryptography.x509` without compiling its slow regular expressions, which shortens the
-    # start. It has to run before another module imports that package.
+    # This imports `cryptography.x509` faster than a plain import would. So it has to run before another
+    # module imports that package.
     import_x509()
     # `sources` merges the flags of the command line, the environment and the file. `settings_of` converts
     # them to the master's settings. A reload applies only the flags in RELOADABLE; others need a restart.

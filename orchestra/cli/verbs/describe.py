@@ -107,6 +107,7 @@ async def _add_prefix_matches(session: Session, selection: Selection, found: Fou
             continue
         matches: list[ApiObject] = []
         for kind, name in selection.targets:
+            # An error may give the kind in any of these spellings, or omit it.
             if failure.name == name and failure.kind in ("", kind.plural, kind.resource, kind.kind):
                 answer = await session.client.list(kind, request_namespace(kind, session.namespace))
                 matches += [obj for obj in answer.items if obj.metadata.name.startswith(name)]
@@ -157,6 +158,7 @@ async def _describe(session: Session) -> int:
         session.write(("\n\n" if has_printed else "") + text)
         has_printed = True
     if hint:
+        # The hint goes to standard error, after an empty line.
         session.warn_all(["", *hint])
     found.raise_failures()
     return 0

@@ -43,6 +43,7 @@ def _file_argument(session: Session) -> Path:
 
 
 def _output_format(session: Session) -> str:
+    """Returns the value of --output. Commands also call this first, to reject a bad value before any work."""
     output_format = str(session.options.output)
     if output_format not in ("", "json", "yaml"):
         raise UsageError("--output must be 'yaml' or 'json'")
@@ -155,7 +156,8 @@ def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
 
     if not keyring.version or session.options.no_keys:
         return None
-    # Several backups may use the same --key-file. `is_shared` protects the keys that the others need.
+    # Several backups may use the same --key-file. With `is_shared`, it is an error to overwrite a file that
+    # has keys which this keyring lacks.
     save_keyring(
         file_to_replace(_key_file_path(session, backup)), keyring, is_shared=bool(session.options.key_file)
     )
@@ -183,7 +185,7 @@ async def _save_offline(session: Session, path: Path, resolved_path: Path) -> in
     from orchestra.store.replication.backups.offline import save_offline
 
     data_dir = Path(session.options.data_dir)
-    # The registry stores its images in files called pieces. `piece_items` reads them for the annex.
+    # `piece_items` reads the registry's blobs and manifests for the annex.
     items = None if session.options.no_images else partial(piece_items, data_dir)
     saved = await asyncio.to_thread(save_offline, data_dir, resolved_path, items=items)
     key_path = _save_keys(session, path, read_keyring(data_dir))
@@ -304,15 +306,14 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
 
     data_dir = Path(session.options.data_dir)
     saved_store = store_in_backup(path)
-    # `read_trust` returns the store's record of its CA certificates and of which resources are encrypted, or
-    # None for an open cluster. So the first branch is for a restore with keys, or one that needs none.
+    # `trust` is the store's record of its CA certificates and of which resources are encrypted. It is None
+    # unless --no-keys is given for a cluster that has keys.
     trust = backup_keys.read_trust(saved_store) if session.options.no_keys else None
     if not trust:
         # The default key file, FILE.keys, applies only if the argument is the backup file itself, and not a
         # folder or an S3 URL. `restored_keys` returns None for an open cluster.
         has_key_file = session.options.key_file or path == _file_argument(session)
         keys = backup_keys.restored_keys(saved_store, _key_file_path(session, path) if has_key_file else None)
-        # `SystemDisk` is the real file system.
         info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
     elif len(_initial_master_names(session)) > 1:
         raise UsageError("--no-keys restores one master: let the others join it")

@@ -50,9 +50,9 @@ class OwnMember:
         )
 
     async def publish(self, api_address: str, etcd_address: str) -> None:
-        """Writes this master's peer, API and etcd addresses to the member list, and retries until done.
+        """Writes this master's three addresses to the member list, and retries until that succeeds.
 
-        `etcd_address` is where this master serves its etcd-compatible API, or "" if it does not.
+        They are its peer address, that of its API, and that of its etcd-compatible API ("" if it has none).
         """
         # The master's own peer address, according to its settings. It is "" if Raft listens on no port.
         peer = self._settings.peer_advertise
@@ -134,7 +134,7 @@ class OwnMember:
                     await self._check_removed()
         except StoreUnavailable as error:
             log.debug("the store has closed", why=error)
-            # `failed` waits until the store fails, and raises the cause, such as a disk error.
+            # If the store has closed because of a failure, such as a disk error, this raises the cause.
             await self._member.failed()
 
     async def _check_removed(self) -> None:

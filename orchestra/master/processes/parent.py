@@ -3,7 +3,7 @@
 A master is a server with the cluster's API, store and control plane. Here "control plane" means only the
 scheduler, the controllers, and the server side of the node agents' gRPC streams.
 
-The parent keeps the store and the listening socket. It starts some children for the API, and one for the
+The parent runs the store and owns the listening socket. It starts some children for the API, and one for the
 control plane. It restarts children that fail, and hands each accepted connection to one of them. It calls a
 child's methods over a socket, the child's `link`. If that socket has closed, a call raises StoreUnavailable.
 
@@ -16,8 +16,8 @@ To enforce these limits across processes, the call also passes `Charges` in both
 the requests made and the streams opened or closed since the last exchange.
 
 The masters elect one of themselves as the leader, whose control plane is the active one. A term is one period
-of leadership of this master, and `term.over()` waits for its end. A term's `guards` are preconditions for the
-store's transactions, which make a write fail after the term has ended.
+of leadership of this master (not a Raft term), and `term.over()` waits for its end. A term's `guards` are
+preconditions for the store's transactions, which make a write fail after the term has ended.
 
 `MasterParts` has this process's components. Its `live` holds the current, reloadable settings, and `actors()`
 returns the status of each background task. Its `backend` has the store, the election, and the `names` and
@@ -228,7 +228,7 @@ class Parent:
         self.broadcast_state()
 
     def _start_forwarding(self) -> None:
-        """Makes this process's API server forward the control plane's calls to the child that runs it."""
+        """Makes this process's API server forward calls for the control plane to the child that runs it."""
 
         def address() -> str:
             return self._control_address
@@ -271,7 +271,10 @@ class Parent:
         return term
 
     async def _lead(self) -> None:
-        """In every term, checks the masters' health and takes backups. Both need this process's store."""
+        """Checks the masters' health and takes backups while this master leads.
+
+        These tasks run here and not in the control plane's child, because they access the store directly.
+        """
         parts = self._parts
         with contextlib.suppress(StoreUnavailable):
             while True:
@@ -282,7 +285,7 @@ class Parent:
                 )
                 async with Supervisor("leader") as tasks:
                     tasks.start("events", recorder.run)
-                    # Starts the health checks and backups. A backup's `items` come from `self.parts()`.
+                    # Starts the health checks and backups. A backup calls `items.parts()`, defined below.
                     self._backend.lead(tasks, recorder, items=self)
                     # Report these tasks too, except the first, "events". The control plane already reports a
                     # task with that name.
@@ -295,7 +298,8 @@ class Parent:
     async def parts(self, *, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
         """Yields, in pieces, the built-in registry's images and the PersistentVolumes' data for a backup.
 
-        They come from the control plane's child, because only it can reach the node agents, which have the
+        The name comes from the protocol `BackupItems`, and has nothing to do with `MasterParts`. The data
+        comes from the control plane's child, because only it can reach the node agents, which have the
         volumes.
         """
         try:

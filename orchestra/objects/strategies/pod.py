@@ -6,8 +6,6 @@ attribute and hook of a strategy.
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Writes through
 Orchestra's own gRPC API just get a warning, because Orchestra 0.4.0 accepted such objects, and existing
 programs must keep working. All violations from `validate_before_defaults` are of this kind.
-
-FINISHED has the pod phases Succeeded and Failed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -21,8 +19,7 @@ from orchestra.objects.printers.ages import age, time_ns, time_since, time_since
 from orchestra.objects.strategies.strategy import Strategy, Subresource
 from orchestra.pb import core, meta
 
-# The modules for validation and for `describe` are imported inside the methods, so that `get pods` loads
-# neither.
+# The modules for validation and `describe` are imported inside the methods, so that `get pods` starts faster.
 if TYPE_CHECKING:
     from orchestra.base.errors import Violation
     from orchestra.objects.printers.description import Description
@@ -118,7 +115,7 @@ class PodStrategy(Strategy[core.Pod]):
         if obj.spec.topologySpreadConstraints or obj.spec.HasField("affinity"):
             from orchestra.objects.pods.label_keys import add_label_keys
 
-            # Merge the matchLabelKeys of these rules into their label selectors.
+            # Merge the matchLabelKeys of spread constraints and affinity terms into their label selectors.
             add_label_keys(obj)
         if obj.spec.schedulingGates:
             from orchestra.objects.times import time_from_ns
@@ -157,14 +154,14 @@ class PodStrategy(Strategy[core.Pod]):
                     condition.observedGeneration = known.observedGeneration
 
     def grace_seconds(self, obj: core.Pod, options: meta.DeleteOptions) -> int:
-        """Returns the grace period. It is 0 for a pod that is unscheduled or has finished."""
+        """Returns the grace period. It is 0 for a pod that is unscheduled, or has succeeded or failed."""
         if not obj.spec.nodeName or obj.status.phase in FINISHED:
             return 0
         grace = (
             options.gracePeriodSeconds
             if options.HasField("gracePeriodSeconds")
-            # This is terminationGracePeriodSeconds, but at least 1 for a StatefulSet's pod, unless it opts
-            # out. With 0, the object would be removed, and its replacement started, while the pod still runs.
+            # This is terminationGracePeriodSeconds, but by default at least 1 for a StatefulSet's pod. With
+            # 0, the object would be removed, and its replacement started, while the pod still runs.
             else default_grace_seconds(obj)
         )
         # Kubernetes treats a negative grace period as one second.
@@ -178,7 +175,8 @@ class PodStrategy(Strategy[core.Pod]):
                 errors.not_empty_if_set(
                     path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode"
                 )
-        # An update through the REST API must not omit any of a container's stored resize policies.
+        # The REST API rejects an update that omits any of a container's stored resize policies. The gRPC API
+        # only warns, and `_keep_resize_policy` then restores omitted defaults.
         stored = old.spec.containers if old is not None else ()
         for index, (container, known) in enumerate(zip(obj.spec.containers, stored, strict=False)):
             if len(container.resizePolicy) < len(known.resizePolicy):

@@ -1,9 +1,9 @@
 """Reports whether the replica of a replicated volume is up to date, and why the volume cannot fail over.
 
 Unlike Kubernetes, Orchestra can replicate a PersistentVolume: it periodically copies the data to a replica on
-another node. To fail over is to continue with the replica when the volume's node is lost. When the volume's
-pods have stopped, one *last copy* makes the replica complete. Node drains, reboots and shutdowns use this
-module to wait for that copy.
+another node. To fail over is to continue with the replica when the volume's node has failed. When the
+volume's pods have stopped, one *last copy* makes the replica complete. Node drains, reboots and shutdowns use
+this module to wait for that copy.
 
 The control plane writes two annotations on the volume, REPLICA_STATE and NO_FAILOVER. A third annotation has
 a JSON record of the volume's copies, which `read_copies` parses. The first two are not fields of that record,
@@ -48,8 +48,8 @@ def why_no_last_copy(volume: storage.PersistentVolume) -> str:
     # `copies.problem` says why the replica is not being updated, or is "".
     if copies.problem:
         return copies.problem
-    # `why_held` returns why no pod may start with the volume, or "". That is a reason not to wait, except
-    # during a task, such as a move to another node, which blocks the volume only temporarily.
+    # `why_held` returns why the volume is blocked (it is on hold, or being erased), or "". A task, such as a
+    # move to another node, blocks it only until the task ends, so then it is still worth waiting.
     return "" if copies.task else volumes.why_held(volume)
 
 

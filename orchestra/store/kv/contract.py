@@ -5,7 +5,7 @@ the Raft store that is built into the control plane servers, on an external etcd
 `orchestra.store.mvcc.model` defines the requests and results. A "revision" is the store's global counter of
 writes, as in etcd.
 
-If the store rejects a request, it raises a subclass of CommandRefused, and the request has no effect.
+If a request is invalid, the store raises a subclass of CommandRefused, and the request has no effect.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -87,7 +87,10 @@ class Watch(Protocol):
 
 
 class Store(Protocol):
-    """A revisioned key-value store. Acknowledged writes are durable; reads are linearizable by default."""
+    """A revisioned key-value store.
+
+    Acknowledged writes are durable. A read is linearizable unless its request sets `serializable`.
+    """
 
     @property
     def revision(self) -> int:
@@ -117,7 +120,10 @@ class Store(Protocol):
         ...
 
     async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
-        """Grants a lease and returns its id (`lease`, if not 0). Its keys are deleted when it expires."""
+        """Grants a lease, and returns its id. The keys attached to a lease are deleted when it expires.
+
+        `lease` is the id to use, or 0 to let the store choose one.
+        """
         ...
 
     async def lease_revoke(self, lease: int) -> None:

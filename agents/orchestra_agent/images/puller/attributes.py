@@ -27,8 +27,8 @@ _IGNORED_ERRNOS: Final = (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSPC,
 def write_attributes(file: int | bytes, attributes: Mapping[bytes, bytes]) -> None:
     """Sets extended attributes on a file descriptor or a path, without following a symbolic link.
 
-    It skips forbidden attributes, and attributes that the file system does not support. A process that cannot
-    chown files (it is not root, or its user namespace maps no other uid) sets only `user.*` attributes.
+    It skips forbidden attributes, and attributes that the file system does not support. An unprivileged
+    process (it is not root, or is root in a user namespace with only one uid) sets only `user.*` attributes.
 
     Raises: OSError.
     """

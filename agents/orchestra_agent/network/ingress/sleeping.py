@@ -40,8 +40,8 @@ class SleepingRoutes:
     """Implements scale to zero for the HAProxy whose files are in `folder`.
 
     `waker` sends the master the requests to wake a Service, and the idle times. `catalog` is the node's copy
-    of all Services and EndpointSlices. `counters` reads that HAProxy's request counters, or returns None if
-    it is not running. This object calls `changed` when it needs another call of `extend_config`.
+    of all Services and EndpointSlices. `read_counters` returns that HAProxy's request counters, or None if it
+    is not running. This object calls `changed` when it needs another call of `extend_config`.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class SleepingRoutes:
         waker: ServiceWaker,
         catalog: ServiceCatalog,
         folder: Path,
-        counters: Callable[[], Awaitable[RequestCounters | None]],
+        read_counters: Callable[[], Awaitable[RequestCounters | None]],
         changed: Callable[[], None],
     ) -> None:
         # Counts and limits the connections that wait for a sleeping Service.
@@ -57,7 +57,7 @@ class SleepingRoutes:
         self.holder = RequestHolder(folder, self.held_connections, changed)
         self._waker = waker
         self._catalog = catalog
-        self._counters = counters
+        self._read_counters = read_counters
         self._now = asyncio.get_running_loop().time
         # The Service of each port that has or had a route. Former routes count, because a WebSocket outlasts
         # its route.
@@ -65,8 +65,8 @@ class SleepingRoutes:
         self._last_use = LastUseTracker()
         self._reading = asyncio.Lock()
         self._reader: asyncio.Task[None] | None = None
-        # Connections to a Service's cluster IP are measured elsewhere. The waker reports the shortest idle
-        # time among its sources.
+        # Traffic to a Service's cluster IP bypasses HAProxy, so other code measures an idle time too. The
+        # waker calls each such function, and reports the shortest time.
         waker.add_source(self.idle_ms)
 
     def extend_config(
@@ -122,10 +122,10 @@ class SleepingRoutes:
             pause_s = min(max(_PAUSE_S, (time.process_time() - begun) * _PAUSE_FACTOR), _PAUSE_S_MAX)
 
     async def _read(self) -> bool:
-        """Reads HAProxy's counters. Returns False if a HAProxy runs but does not answer."""
+        """Reads HAProxy's counters. Returns False if HAProxy runs but does not answer."""
         async with self._reading:
             try:
-                counters = await self._counters()
+                counters = await self._read_counters()
             except (ProxyError, OSError) as error:
                 log.debug("cannot read the proxy's counters", why=error)
                 return False

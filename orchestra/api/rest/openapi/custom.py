@@ -38,9 +38,9 @@ class SchemaConverter:
 
     major: the version of OpenAPI, 2 or 3.
     object_fields: the schemas of apiVersion, kind and metadata.
-    encode: is applied to each nested schema after its conversion, and the result replaces that schema. If
-        the OpenAPI document is served as JSON, this is `unchanged`. If it is served as protobuf, `encode`
-        serializes the nested schema. Serializing a huge schema in one piece would block the event loop.
+    encode: is applied to each nested schema after its conversion, and the result replaces that schema. For a
+        document that is served as JSON, pass the function `unchanged`. For protobuf, pass one that serializes
+        the nested schema, because serializing a huge schema in one piece would block the event loop.
     """
 
     def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Steps]) -> None:
@@ -129,6 +129,7 @@ def _loosen_for_v2(result: Json, schema: JSONSchemaProps) -> None:
         for name in result.pop("required", ())
         if not ("properties" in result and name in schema.properties and schema.properties[name].nullable)
     ]
+    # If the values of a map (additionalProperties) may be null, none of its keys may be required.
     if required and not schema.additionalProperties.schema.nullable:
         result["required"] = required
 

@@ -28,7 +28,10 @@ _NOISE: Final = frozenset(
 
 
 def changed_fields(old: dict[str, Any], new: dict[str, Any], *, with_values: bool) -> list[str]:
-    """Returns lines such as `spec.replicas: 3 → 5` for at most FIELDS_MAX fields that differ."""
+    """Returns lines such as `spec.replicas: 3 → 5` for at most FIELDS_MAX fields that differ.
+
+    Without `with_values`, as for a Secret, a line has only the field's path.
+    """
     found = list(islice(_differences(path="", old=old, new=new, depth=0), FIELDS_MAX + 1))
     lines = []
     for path, before, after in found[:FIELDS_MAX]:

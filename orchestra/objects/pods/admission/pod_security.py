@@ -6,9 +6,9 @@ The admission plugins call `level_of` and `violations`. Labels such as
 Orchestra adds two pod annotations that give access to the host, and so need the level privileged:
 
 - DEVICES_ANNOTATION (`orchestra.dev/devices`) passes host devices to containers.
-- NODE_FILES (`orchestra.dev/node-files`) with the value "live" gives a container that has no image the node's
-  own `/` as its root file system, read-only. Unlike Kubernetes, Orchestra can run a program that is installed
-  on the node as a container without an image.
+- NODE_FILES (`orchestra.dev/node-files`) concerns containers without an image, which in Orchestra run a
+  program that is installed on the node. They normally see the node's files through an overlay. The value
+  "live" gives them the node's own `/` instead, read-only.
 
 Source: Kubernetes, "Pod Security Standards".
 """
@@ -43,8 +43,14 @@ _RESTRICTED_VOLUME_TYPES: Final = frozenset((
     "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "image", "persistentVolumeClaim", "projected",
     "secret",
 ))  # fmt: skip
-_SELINUX_TYPES: Final = ("", "container_t", "container_init_t", "container_kvm_t", "container_engine_t")
-_CONFINING_PROFILES: Final = ("RuntimeDefault", "Localhost")
+_ALLOWED_SELINUX_TYPES: Final = (
+    "",
+    "container_t",
+    "container_init_t",
+    "container_kvm_t",
+    "container_engine_t",
+)
+_ALLOWED_PROFILE_TYPES: Final = ("RuntimeDefault", "Localhost")
 _APPARMOR_ANNOTATION_PREFIX: Final = "container.apparmor.security.beta.kubernetes.io/"
 
 _Container = core.Container | core.EphemeralContainerCommon
@@ -174,7 +180,7 @@ def _check_added_capabilities(
 
 def _has_custom_selinux_options(context: _SecurityContext) -> bool:
     options = context.seLinuxOptions
-    return bool(options.user or options.role) or options.type not in _SELINUX_TYPES
+    return bool(options.user or options.role) or options.type not in _ALLOWED_SELINUX_TYPES
 
 
 def _check_baseline_contexts(spec: core.PodSpec) -> Iterator[_CheckResult]:
@@ -195,14 +201,14 @@ def _check_baseline_contexts(spec: core.PodSpec) -> Iterator[_CheckResult]:
     yield _CheckResult(
         "seccompProfile",
         _offending_pod_or_containers(
-            spec, lambda context: context.seccompProfile.type not in ("", *_CONFINING_PROFILES)
+            spec, lambda context: context.seccompProfile.type not in ("", *_ALLOWED_PROFILE_TYPES)
         ),
         'must not set securityContext.seccompProfile.type to "Unconfined"',
     )
     yield _CheckResult(
         "forbidden AppArmor profile",
         _offending_pod_or_containers(
-            spec, lambda context: context.appArmorProfile.type not in ("", *_CONFINING_PROFILES)
+            spec, lambda context: context.appArmorProfile.type not in ("", *_ALLOWED_PROFILE_TYPES)
         ),
         'must not set securityContext.appArmorProfile.type to "Unconfined"',
     )

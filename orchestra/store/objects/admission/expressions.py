@@ -70,7 +70,7 @@ def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts,
 
 
 async def compile_programs(source: ExpressionTexts) -> AdmissionPrograms:
-    """Compiles the expressions of a policy or a webhook in a thread. The compiler caches its results."""
+    """Compiles the expressions of a policy or a webhook in a thread."""
     # Calls with the same `queue_name` run one at a time.
     return await compute_in_thread(partial(compile_cached, source), queue_name="compiling")
 
@@ -112,7 +112,7 @@ class Expressions:
             except _AuthorizationNeeded as needed:
                 authorize = self._attributes.snapshot.authorize
                 access_check = needed.args[0]
-                # `authorize` is None if the server has no authorization, and then everything is allowed.
+                # `authorize` is the server's authorizer. It is None if the server allows everything.
                 self._decisions[access_check] = (
                     AccessDecision(allowed=True)
                     if authorize is None

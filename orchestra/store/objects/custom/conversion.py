@@ -154,14 +154,16 @@ def _prune_and_default(
 
 
 def _stored_version(obj: "custom.CustomObject", target: CustomVersion) -> CustomVersion:
-    """Returns the version in which an object is stored, or `target` if the CRD does not have that version.
+    """Returns the version in which an object is stored.
 
-    Raises: InternalError instead, if the CRD has a webhook and no longer has the object's version.
+    If the CRD no longer has that version, this returns `target`, or raises InternalError if the CRD has a
+    conversion webhook.
     """
     definition = target.definition
     stored_version: CustomVersion | None = definition.versions.get(obj.apiVersion)
     # If a deleted object's last state is no longer in the store's history, its DELETED watch event carries a
-    # stub with only the name and the namespace. A stub has the placeholder apiVersion "GROUP/".
+    # stub with only the name and the namespace. A stub has the placeholder apiVersion "GROUP/", which is that
+    # of `target.stored`, the kind without a version.
     stub_api_version = target.stored.api_version
     if stored_version is None and definition.webhook and obj.apiVersion != stub_api_version:
         raise InternalError(

@@ -41,7 +41,7 @@ def server_options(name: str) -> str:
     """Returns the options that follow a server's arguments. Servers added at run time inherit no defaults."""
     if name == HELD:
         # The server with this name is a socket of the agent, which holds requests while a Service is scaled
-        # to zero. Once a pod runs, the agent lets all data of that connection pass. So HAProxy must not reuse
+        # to zero. Once a pod runs, the agent only relays that connection's bytes. So HAProxy must not reuse
         # the connection for a later request, which may have to be held again.
         return "weight 1 pool-max-conn 0"
     # Close idle connections early, before applications close them.
@@ -55,7 +55,7 @@ class BackendSlot(NamedTuple):
     name: str
     # The lines of the section, without its servers.
     rules: str
-    # The arguments of the servers, by their names.
+    # Each server's arguments, such as its address and protocol, by the server's name.
     enabled: Mapping[str, str]
     disabled: Mapping[str, str]
 
@@ -70,8 +70,8 @@ class ProxyState:
 
     # The settings of each frontend that only a reload can change, such as its port, by the frontend's name.
     frontends: dict[str, Frontend]
-    # The pieces of the frontend sections that route requests. Each is a map look-up or a group of conditional
-    # rules. Only a reload can add one.
+    # The routing steps that the frontend sections contain. A step is one look-up in routes.map, or one group
+    # of conditions, such as on headers. Only a reload can add one.
     steps: set[Step]
     # By backend key.
     slots: dict[str, BackendSlot]
@@ -135,8 +135,8 @@ def fresh_state(plan: ProxyPlan) -> ProxyState:
     The more backends the plan has, the more spare ones are added, so that reloads become rarer.
     """
     used = Counter(pool.rules for pool in plan.pools.values() if pool.servers is not None)
-    # A spare can serve only a pool with the same `rules`. So if several pools have the same rules, as many
-    # spares get those rules. MIN_SPARE_BACKENDS maps common rules to a minimum (`|` takes the larger count).
+    # A spare can serve only a pool with the same `rules`. Rules that N > 1 pools share get N spares.
+    # MIN_SPARE_BACKENDS has a minimum number of spares for some common rules (`|` takes the larger count).
     counts = Counter({rules: count for rules, count in used.items() if count > 1}) | Counter(
         MIN_SPARE_BACKENDS
     )

@@ -69,7 +69,7 @@ def _volume_bytes(volume: str) -> int:
 def used_by(members: Iterable[list[int]], limit: int, volumes: Sequence[str] = ()) -> int:
     """Returns the memory in bytes that containers and tmpfs volumes use. `members` has each container's pids.
 
-    It first computes a cheap overestimate (RSS). Only if that exceeds `limit` does it measure exactly (PSS).
+    The result is a cheap overestimate (RSS) if that is within `limit`. Otherwise it is exact (PSS).
     """
     pids = [pid for each in members for pid in each]
     files = sum(map(_volume_bytes, volumes))
@@ -133,9 +133,9 @@ class MemoryWatch:
         headroom = max(limits.values())
         # A container's cgroup name begins with its pod's, so in reverse order containers come before their
         # pod. The pod may be within its limit once one of them is killed.
-        for group, limit in sorted(limits.items(), reverse=True):
-            in_group = processes_in(group, candidates)
-            used = used_by(in_group.values(), limit, volumes.get(group, ()))
+        for cgroup, limit in sorted(limits.items(), reverse=True):
+            in_group = processes_in(cgroup, candidates)
+            used = used_by(in_group.values(), limit, volumes.get(cgroup, ()))
             headroom = min(headroom, limit - used)
             if used > limit and in_group:
                 victims.append(_oom_victim(in_group, limit))

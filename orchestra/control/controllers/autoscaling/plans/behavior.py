@@ -4,14 +4,15 @@
 for.
 
 Unlike Kubernetes, we also decide at once when CPU usage spikes. Such a decision rests on *brief*
-measurements, which average over less than 10 s and may show only a spike or a pause. The rules here that
-Kubernetes lacks keep brief measurements from adding more pods than a lasting load would.
+measurements, which average over less than 10 s and may show only a spike or a short dip in the load. The
+rules here that Kubernetes lacks keep brief measurements from adding more pods than a lasting load would.
 
 The history has these time series. `numbers_within` returns a series' values of the last so many seconds.
 
 - `lows`: earlier recommendations. Their recent minimum shows whether a high load has lasted without a break.
-- `lasting_lows`: like `lows`, but it omits a drop in the recommendation if the measurements may have missed
-  some load (`may_be_low`). The stabilization window for scaling up uses its minimum, so it ignores pauses.
+- `lasting_lows`: like `lows`, but a recommendation is not added if it is lower than the previous entry and
+  may underestimate the load (`may_be_low`). The stabilization window for scaling up uses the minimum of this
+  series, so that a short dip does not delay scaling up.
 - `highs`: earlier recommendations, each reduced to what the limits on scaling up allowed at the time. The
   stabilization window for scaling down uses its maximum.
 - `sustained`: what the earlier recommendations would have been without spikes.
@@ -31,7 +32,7 @@ SYNC_SECONDS: Final = 15
 # Kubernetes' default stabilization window for scaling down.
 _DOWN_WINDOW_SECONDS: Final = 300
 # A load that brief measurements have shown for this long without a break no longer counts as a spike. Without
-# this rule it might never stop counting as one, because measurements stay brief while new pods keep starting.
+# this rule it might count as one forever while pods keep starting, because a new pod's measurement is brief.
 _CONFIRMING_SECONDS: Final = 30
 
 # The reason and the message of a condition or an event.
