@@ -33,7 +33,7 @@ class PlannedStop:
         self._path = data_dir / _MARKER_FILE
         self._name = name
         self._election = election
-        # Whether this master was stopped gracefully, and no master is known to have led since.
+        # Whether this master was stopped gracefully, and has seen no master lead since, not even itself.
         self._is_pending = self._path.exists()
         # If the deletion fails, a later crash may be taken for a graceful stop. That loses no data: volumes
         # only wait for their missing node instead of failing over.
@@ -57,8 +57,8 @@ class PlannedStop:
     def record(self) -> None:
         """Writes the marker.
 
-        That may fail if the cluster's state is in an external etcd, since a master then needs no data
-        directory.
+        The data directory may be missing if the cluster's state is in an external etcd, so a failure is
+        only logged.
         """
         try:
             self._path.touch()

@@ -55,8 +55,8 @@ class PullerJob:
 class PullerProcess:
     """Starts the puller for the first job, and stops it some seconds after the last job.
 
-    `root` is the image store's directory. `thresholds` returns [free bytes, free inodes] below which the node
-    evicts pods. The puller keeps the free disk space above these, so that a pull never causes an eviction.
+    `root` is the image store's directory. `thresholds` returns the kubelet-style eviction thresholds, as
+    [free bytes, free inodes]. The puller keeps more than these free, so that a pull never causes an eviction.
     """
 
     def __init__(self, root: Path, thresholds: Callable[[], Sequence[int]]) -> None:

@@ -37,8 +37,8 @@ class LocalImageRecord:
         if not all(map(os.path.isdir, layers)):
             raise FileNotFoundError("a layer is missing")
         self.image = UnpackedImage(metadata["id"], layers, ImageConfig(**config), metadata["size_bytes"])
-        # The base names of the image's files and folders under DATA_DIR/images, such as those of its layers.
-        # Garbage collection keeps these files and folders.
+        # The names, without directories, of the files and folders that the pull of this image may have
+        # created, such as its unpacked layers. The store's garbage collection keeps those.
         self.parts: list[str] = metadata["parts"]
         usage = json.loads((folder / _USAGE_FILE).read_bytes()) if (folder / _USAGE_FILE).exists() else {}
         # Maps each name of the image, such as a tag, to a number that is higher for a later pull. After a tag
@@ -59,8 +59,8 @@ class LocalImageRecord:
     def full_name(self, name: str) -> str:
         """Returns a name of this image in its full form, such as docker.io/library/nginx:1 for nginx:1.
 
-        If the image's id has no registry host, it comes from the registry that is built into Orchestra's
-        control plane. The name is then returned unchanged.
+        The name is returned unchanged for an image from Orchestra's built-in registry. Such an image is
+        recognized by its id, which has no registry host.
         """
         return str(parse_reference(name).qualified()) if parse_reference(self.image.id).host else name
 

@@ -124,7 +124,7 @@ class HttpRequest:
         raise NotImplementedError
 
     async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
-        """Accepts the request as a WebSocket, with a subprotocol that it has offered. Raises: CannotUpgrade.
+        """Accepts the request as a WebSocket, with a subprotocol the client offered. Raises: CannotUpgrade.
 
         Set `is_bulk` if large amounts of data, such as files, will be transferred. It has three effects:
 

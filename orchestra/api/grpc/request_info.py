@@ -36,7 +36,7 @@ from orchestra.store.objects.verbs.writer import namespaced_name
 # Names from a request are cut to this length before they are looked up or quoted in an error.
 _NAME_CHARS_MAX: Final = 400
 # These requests contain an object, which determines the kind. All others set either `kind`, an enum of the
-# built-in kinds, or `resource`, a name as kubectl accepts it.
+# built-in kinds, or `resource`, a string such as "pods", "po" or "widgets.example.com".
 _REQUESTS_WITH_OBJECT: Final = (api.CreateRequest, api.UpdateRequest, api.ApplyRequest)
 
 # Returns the rights that a request (the second argument) needs for a kind.
@@ -63,8 +63,8 @@ async def representation_for(objects: ObjectStore, method: str, request: Any) ->
         checked_request, checked_version = checked
         if checked_request is request:
             return CustomRepresentation(objects, checked_version, request)
-    # The CustomResourceDefinition may have just been created through another master. `objects.defined` loads
-    # custom kinds into `objects.kinds`. Wait until it has loaded all that have been defined so far.
+    # The CustomResourceDefinition may have just been created through another master. Wait until the kinds of
+    # all existing definitions have been loaded into `objects.kinds`.
     await objects.defined.catch_up()
     version = _custom_version(objects.kinds, request)
     if version is None:
@@ -79,7 +79,7 @@ def access_rule_for(kinds: Registry, method: str) -> AccessRule:
     """Returns a method's access rule. For an unknown kind, it leaves the check to `representation_for`."""
     rights = RIGHTS[method]
 
-    def describe(request: Any) -> Sequence[Attributes]:
+    def required_rights(request: Any) -> Sequence[Attributes]:
         if (kind := _built_in_kind(request)) is not None:
             return rights(kind, request)
         if (version := _custom_version(kinds, request)) is None:
@@ -87,7 +87,7 @@ def access_rule_for(kinds: Registry, method: str) -> AccessRule:
         _CHECKED.set((request, version))
         return rights(version.stored, request)
 
-    return describe
+    return required_rights
 
 
 def _built_in_kind(request: Any) -> Kind | None:

@@ -49,9 +49,10 @@ async def review_stream(objects: ObjectStore, request: streams.StreamRequest) ->
     The request has one of the fields of the protobuf oneof `what`:
 
     - `exec` or `attach`, as in Kubernetes;
-    - `port`, for a connection to a port of the pod, or of the node `port.node` if that is set;
+    - `port`, to connect to a port of the pod. If `port.node` names a node, it is a port of that node instead;
     - `node_log`, to read a node's log;
-    - `use`, to scale a Service's idle workloads up from zero and keep them running (an Orchestra feature).
+    - `use`, an Orchestra feature: it tells the cluster that a Service is in use, so that the Service's
+      workloads are scaled up from zero and keep running.
     """
     if request.HasField("use"):
         # This stream connects to no pod or node.

@@ -5,7 +5,7 @@ which converts them to the client's format. A revision is a resourceVersion as a
 
 `call.target` has the namespace and the name from the URL, and `call.resource` is the resource in the URL's
 API version. The store keeps the objects of all versions of a resource in one form, `call.resource.stored`.
-`renderer.conversion_target` tells the store to which version it has to convert custom objects, if any.
+`renderer.conversion_target` is the API version to which the store must convert custom objects, or None.
 """
 
 from typing import Any, Final
@@ -96,8 +96,8 @@ class ReadHandlers:
             # Kubernetes serves this from its watch cache, and ignores the limit. Informers list this way, and
             # so need only one request.
             limit = 0
-        # Both checks raise Expired for a revision from before the namespace was created, so that a caller
-        # cannot read the objects of an earlier namespace of the same name.
+        # The two checks below raise Expired for a revision from before the namespace was created, so that a
+        # caller cannot read the objects of an earlier namespace of the same name.
         await check_continue_token(self._objects, call.resource.stored, call.target.namespace, token)
         if exact:
             await check_revision_readable(

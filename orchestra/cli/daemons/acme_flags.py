@@ -30,7 +30,7 @@ FLAGS = (
     Flag(
         "acme-directory",
         "The directory URL of the ACME server that issues certificates for public host names, or off. "
-        f"Ordering a certificate accepts its terms of service (default: ${_ENV_VAR}, else Let's Encrypt).",
+        f"An order accepts that server's terms of service (default: ${_ENV_VAR}, else Let's Encrypt).",
         check=_check_directory,
     ),
     Flag("acme-ca-file", "CA certificates that verify the ACME server's TLS (PEM; default: the public CAs)."),

@@ -24,7 +24,7 @@ _COMMON_FLAGS = (
 )
 _DRY_RUN = Flag("dry-run", "Only print what would be done.", type="bool")
 _SETTLE = Flag("settle", "How long a restarted host must stay healthy.", type="duration", default=10.0)
-_FORCE = Flag("force", "When draining, also delete pods that no controller replaces.", type="bool")
+_FORCE = Flag("force", "When draining, also delete pods without a controller.", type="bool")
 _DELETE_DATA = Flag(
     "delete-data", "Also delete the persistent volumes in the agent's data directory.", type="bool"
 )
@@ -33,7 +33,7 @@ _LAUNCH_FLAGS = (
     *_COMMON_FLAGS,
     _DRY_RUN,
     _SETTLE,
-    Flag("fix", "Fix failed host checks where that is safe, and reboot hosts that need it.", type="bool"),
+    Flag("fix", "Fix the hosts' problems where that is safe, and reboot hosts that need it.", type="bool"),
     Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )
 

@@ -5,8 +5,7 @@ PersistentVolumeClaim ("claim"). An annotation of each PersistentVolume holds a 
 
 - the volume's snapshots, and its "replica", a regularly updated copy on another node. Each is a `Copy`, whose
   `time` is in Unix seconds. `Copies.all` returns the snapshots and the replica together;
-- the `task` that is in progress. Its `verb` is the operation, such as MOVE or RESTORE, and `title(task)`
-  describes it for the user, as in "move to n2";
+- the `task` that is in progress. Its `verb` is the operation, such as MOVE or RESTORE;
 - `chores`: pending cleanups, such as deleting the volume's folder on its old node after a move;
 - the `problem`: why the last attempt to update the replica failed, or "".
 
@@ -31,8 +30,8 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_size_text
-from orchestra.objects.volumes import copies as record
-from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title
+from orchestra.objects.volumes.copies import MOVE, REMOVE, RESTORE, SNAPSHOT, Copies, Copy, Task, read_copies
+from orchestra.objects.volumes.copies import title as describe_task
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER
 from orchestra.pb import storage
 
@@ -63,13 +62,12 @@ def _parse_arguments(session: Session, *wanted: str) -> list[str]:
 async def _run_task(session: Session, name: str, verb: str, node: str = "", snapshot: str = "") -> int:
     """Requests a task and waits for its end. If the same task is already under way, it waits for that one."""
     claim = ClaimedVolume(session, session.namespace, name)
-    # `volume` is the PersistentVolume's name.
-    volume, task = await claim.request_task(verb, node, snapshot)
+    volume_name, task = await claim.request_task(verb, node, snapshot)
     if not session.options.wait:
-        session.print_line(f"persistentvolumeclaim/{name}: {title(task)} requested")
+        session.print_line(f"persistentvolumeclaim/{name}: {describe_task(task)} requested")
         return 0
     # This prints the task's stages until it ends, and returns its outcome.
-    ended = await claim.follow(volume, task)
+    ended = await claim.follow(volume_name, task)
     if ended.failed:
         raise OrchestraError(ended.message)
     session.print_line(f"persistentvolumeclaim/{name} {ended.message}")
@@ -80,23 +78,23 @@ async def _move(session: Session) -> int:
     (claim,) = _parse_arguments(session, "CLAIM")
     if not session.options.to:
         raise UsageError("--to NODE is required")
-    return await _run_task(session, claim, record.MOVE, session.options.to)
+    return await _run_task(session, claim, MOVE, session.options.to)
 
 
 async def _snapshot(session: Session) -> int:
     claim, name = _parse_arguments(session, "CLAIM", "[NAME]")
     name = name or time.strftime("%Y%m%d-%H%M%S", time.gmtime())
-    return await _run_task(session, claim, record.SNAPSHOT, session.options.to, name)
+    return await _run_task(session, claim, SNAPSHOT, session.options.to, name)
 
 
 async def _restore(session: Session) -> int:
     claim, name = _parse_arguments(session, "CLAIM", "SNAPSHOT")
-    return await _run_task(session, claim, record.RESTORE, session.options.to, name)
+    return await _run_task(session, claim, RESTORE, session.options.to, name)
 
 
 async def _remove_snapshot(session: Session) -> int:
     claim, name = _parse_arguments(session, "CLAIM", "SNAPSHOT")
-    return await _run_task(session, claim, record.REMOVE, snapshot=name)
+    return await _run_task(session, claim, REMOVE, snapshot=name)
 
 
 async def _cancel(session: Session) -> int:
@@ -110,13 +108,13 @@ async def _cancel(session: Session) -> int:
 
     target = ClaimedVolume(session, session.namespace, claim)
     # This applies `change` to the volume's `Copies` record, and stores the record.
-    volume, task = await target.update_record(change)
+    volume_name, task = await target.update_record(change)
     if session.options.wait:
-        ended = await target.follow(volume, task)
+        ended = await target.follow(volume_name, task)
         # A task that is cancelled in time ends as failed. Otherwise it has completed despite the request.
         if not ended.failed:
             raise OrchestraError(f'too late: claim "{claim}" {ended.message}')
-    session.print_line(f"persistentvolumeclaim/{claim}: {title(task)} cancelled")
+    session.print_line(f"persistentvolumeclaim/{claim}: {describe_task(task)} cancelled")
     return 0
 
 
@@ -125,8 +123,8 @@ def _age(copy: Copy) -> str:
 
 
 def _copy_row(copy: Copy) -> list[str]:
-    # The size and the checksum are computed while files are copied. Some snapshots and replicas were never
-    # copied, and lack both: a restore, for example, just renames the volume's old folder into a snapshot.
+    # The size and the checksum are computed while files are copied. So they are missing if the volume's old
+    # folder was just kept as a snapshot (after a restore) or as the replica (after a move), for example.
     size = size_text(copy.size) if copy.checksum else "<unknown>"
     return [copy.name, copy.node, size, copy.checksum[:16] or "<none>", _age(copy)]
 
@@ -135,8 +133,8 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
-    # If a volume's node is lost, the volume fails over to its replica. This annotation is set while that is
-    # not possible, and says why.
+    # If a volume's node fails, the replica normally takes the volume's place. This annotation is set while
+    # that is not possible, and says why.
     if reason := volume.metadata.annotations.get(NO_FAILOVER):
         status += f", no failover: {reason}"
     if copies.chores:

@@ -2,9 +2,9 @@
 
 `orchestra up` runs a local cluster and applies manifests to it.
 
-`watch_objects_until` watches the objects of a kind in a namespace until a function returns true for them. The
-function gets them as a dict with keys such as "default/web". Its last argument is a timeout in seconds, after
-which it raises TimeoutError. `watch_object_until` watches one object, and passes None if it does not exist.
+`watch_objects_until(client, kind, namespace, predicate, seconds)` watches objects until the predicate is true
+of them, and raises TimeoutError after `seconds`. The predicate gets a dict with keys such as "default/web".
+`watch_object_until` watches one object, and its predicate gets None if that does not exist.
 """
 
 from collections.abc import Callable, Mapping, Sequence

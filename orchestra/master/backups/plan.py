@@ -49,13 +49,13 @@ def backups_among(sizes: Mapping[str, int]) -> list[Backup]:
 
 
 def due_time(schedule: Schedule, last: int, now: int) -> int | None:
-    """Returns the scheduled time that has no backup yet, or None if no backup is due.
+    """Returns the scheduled time for which a backup is now due, or None if none is due.
 
     `last` is the time of the last good backup, or 0 if there is none.
     """
     if not last:
         # The first backup is due at once (time 0 is long past), so that an error in the backup settings shows
-        # while the operator is still watching.
+        # while the administrator is still watching.
         return 0
     if last > now + SKEW_SECONDS:
         # `last` is in the future, so a clock was wrong, perhaps by years. Return a time in the recent past,

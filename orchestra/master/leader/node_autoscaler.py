@@ -1,4 +1,4 @@
-"""Creates the node autoscaler, which runs a program of the administrator's to add and remove machines.
+"""Creates the node autoscaler, which adds and removes machines by running an external program.
 
 `maintenance.py` loads this module only if the master (the control plane server) has the flag --node-provider.
 """
@@ -39,6 +39,6 @@ def create_node_autoscaler(
     # be unneeded before it is drained.
     provider = Provider(run, settings.shapes, settings.idle_seconds, settings.timeout_seconds)
     # Orchestra provisions volumes on the nodes' own disks, so the scheduler tracks their free space.
-    free_disk_space = plane.scheduler.space
+    disk_space_tracker = plane.scheduler.space
     # `context` has what all controllers share, such as the object store and the informers.
-    return NodeAutoscaler(plane.controllers.context, free_disk_space, provider, is_master)
+    return NodeAutoscaler(plane.controllers.context, disk_space_tracker, provider, is_master)

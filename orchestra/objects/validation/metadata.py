@@ -4,11 +4,11 @@
 specific kinds calls it for selectors and templates. Source: Kubernetes' apimachinery/pkg/api/validation.
 
 `FieldErrors` collects the errors, each with a field path. Orchestra serves both Kubernetes' REST API and a
-gRPC API of its own. An error that is added to `errors.lenient` is only a warning if a built-in kind is
-written through gRPC, so that manifests which the earlier release 0.4.0 accepted keep working.
+gRPC API of its own. An error in `errors.lenient` does not reject a built-in kind that is written through
+gRPC. It is then only a warning, so that manifests which the earlier release 0.4.0 accepted keep working.
 
 Orchestra's field paths lead to the offending value, so that the command line can show its line in a manifest.
-Kubernetes often reports only the enclosing map or list, and REST clients must get Kubernetes' path.
+Kubernetes often reports only the enclosing map or list, and REST clients normally get that path.
 `errors.with_kubernetes_path(ours, theirs)` returns a collector that records both paths for each error.
 
 A `Check`, such as each function in `names`, returns a description of the problem, or None for a valid text.

@@ -7,7 +7,7 @@ containerd, it does not look at lower layers: if `lib` is a link there, the entr
 directory `lib`, which hides that link.
 
 A directory is *implied* if the archive has entries inside it, but no entry for the directory itself.
-"Attributes" are extended attributes (xattrs). The *agent* is the daemon on each machine of the cluster.
+"Attributes" are extended attributes (xattrs).
 """
 
 import contextlib
@@ -32,6 +32,7 @@ _WHITEOUT: Final = b".wh."
 _OPAQUE: Final = b".wh..wh..opq"
 # For recognizing parts of a file that are all zeros. A decompressed part has at most PIECE_BYTES.
 _ZEROS: Final = bytes(PIECE_BYTES)
+# A run of zeros is written as a hole of a sparse file only if it has at least this size.
 _HOLE_BYTES_MIN: Final = 1 << 14
 # The file type that `mknod` gets for each type of tar entry.
 _NODE_FILE_TYPES: Final = {
@@ -93,7 +94,7 @@ class LayerTree:
         them later, to compute the result of merging the image's layers.
         """
         for path, entry in reversed(self._directories.items()):
-            # An unprivileged agent must still be able to read the directories, for example to copy all
+            # An unprivileged process must still be able to read the directories, for example to copy all
             # layers of the image into one directory.
             os.chmod(self._root + path, entry.mode if self._can_change_owners else entry.mode | 0o500)
             os.utime(self._root + path, ns=_times(entry))
@@ -156,6 +157,7 @@ class LayerTree:
         except FileExistsError:
             if not overlay.is_whiteout(os.lstat(absolute_path)):
                 raise LayerRejected(f"it leads through {_quote_path(path)}, which is no directory") from None
+            # The directory replaces this layer's whiteout, and must still hide the lower layers' contents.
             os.unlink(absolute_path)
             self._make_directory(path)
             overlay.make_opaque(absolute_path)
@@ -257,6 +259,7 @@ class LayerTree:
         if file_type:
             if path != target:
                 os.link(self._root + target, self._root + path, follow_symlinks=False)
+            # A hard link to a symbolic link is itself a symbolic link, so it must not be passed to chmod.
             self._apply_metadata(
                 self._root + path, entry._replace(kind=tar.SYMLINK) if stat.S_ISLNK(file_type) else entry
             )
@@ -280,8 +283,8 @@ class LayerTree:
 def _set_owner(file: int | bytes, entry: TarEntry) -> TarEntry:
     """Sets a file's owner from the entry. Returns the entry whose mode is to be applied afterwards.
 
-    The user namespace of a rootless agent may not map that owner. The file then stays owned by root, and the
-    returned entry has no set-uid and set-gid bits.
+    If this process runs in a user namespace that does not map that owner, the file stays owned by root. The
+    returned entry then has no set-uid and set-gid bits.
     """
     try:
         os.chown(file, _kernel_id(entry.uid), _kernel_id(entry.gid), follow_symlinks=isinstance(file, int))

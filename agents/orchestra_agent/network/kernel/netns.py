@@ -42,7 +42,7 @@ class PodNetworkNamespace:
     # Pod traffic to other machines goes through a VXLAN tunnel. This is the IP address inside that namespace
     # from which the tunnel's packets are sent. None if the namespace has no such tunnel.
     tunnel_source: Ip | None = None
-    # Why a rootless agent could not get such a namespace, as a message for users.
+    # If a rootless agent could not get a separate namespace: the reason, as a message for users.
     unavailable_reason: str = ""
 
     @property
@@ -67,7 +67,7 @@ def call_in(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P
         with entered(namespace):
             return function(*args, **kwargs)
     # This process is not root on the machine (at most within a user namespace), so it could not switch back
-    # to the machine's network namespace. So a temporary thread enters `namespace` instead.
+    # to the machine's network namespace. A temporary thread enters `namespace` instead.
     with ThreadPoolExecutor(1) as thread:
         thread.submit(syscalls.setns, namespace, syscalls.CLONE_NEWNET).result()
         return thread.submit(function, *args, **kwargs).result()

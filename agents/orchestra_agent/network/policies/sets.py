@@ -10,8 +10,6 @@ It is the tuple (key, type of the second attribute, bytes of the second attribut
     (first key, LAST_KEY, last key) a range of ports
     (key, FLAGS, flags)             the end of a range of IP addresses, whose start is a separate element
 
-`table.py` defines these four attribute types.
-
 A `SetChange` is (name of a set, True to add or False to delete, elements). A netlink `Request` is (message
 type, flags, body).
 
@@ -67,7 +65,7 @@ class SetsConnection(Netlink):
     def commit(self, table: str, changes: Iterable[SetChange]) -> None:
         """Applies the changes in one transaction, or in several if they do not fit the socket's send buffer.
 
-        That happens only to a process without root, which cannot grow the buffer beyond the system's limit.
+        Only a process that is not root needs several, since it cannot grow the buffer beyond a system limit.
         """
         self._transact(
             [

@@ -21,8 +21,7 @@ from orchestra.security.access.filters.guard import WebContext
 from orchestra.store.kv.contract import StoreUnavailable
 
 PREFIX: Final = "/dashboard"
-# The first path segments that belong to the REST API. /insight is an API that Kubernetes lacks: it gives the
-# dashboard a cluster overview, recent history, and explanations of why an object does not work.
+# The first path segments that belong to the REST API. /insight has Orchestra's own diagnostic endpoints.
 _API_ROOTS: Final = frozenset(("api", "apis", "insight", "version"))
 # The time limit for beginning or ending a session.
 _SESSION_TIMEOUT_SECONDS: Final = 5.0
@@ -75,7 +74,7 @@ class Dashboard:
             raise BadRequest(
                 "a browser on another machine signs in over TLS only: run `orchestra dashboard` there"
             )
-        # Sessions are written through `credential_cache` to the cluster's store, so all masters accept them.
+        # The cache of credentials also writes them to the cluster's store, so all masters accept a session.
         sessions = BrowserSessions(self._gate.credential_cache)
         try:
             async with asyncio.timeout(_SESSION_TIMEOUT_SECONDS):

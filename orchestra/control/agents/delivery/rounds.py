@@ -11,7 +11,7 @@ revision up to which the table is complete, and the `drain_version` (see `Rounds
 
 The table also remembers deleted objects, so that a reconnecting agent can get only what has changed. But an
 informer's LIST does not show what was deleted before it. So `table.record_list(revision)` is called with the
-revision of each LIST, and an agent whose state is older than that may need all objects again.
+revision of each LIST. The table then cannot tell what to delete for an agent whose state is older than that.
 
 In a small cluster a round finishes at once. In a large cluster it takes AGENT_SECONDS for each agent, and all
 changes that arrive meanwhile share the next round. So the leader sends a bounded number of messages a second.
@@ -39,8 +39,8 @@ BURST_FACTOR: Final = 4
 _WAKES_MAX: Final = 64
 # A change waits for the current round to end, and is sent in the next. A third round is a safety margin.
 _ROUNDS_TO_ARRIVE: Final = 3
-# While no agent is connected, the table is sealed after this many changes. Only a seal makes it forget the
-# oldest removed objects, so they would otherwise pile up without limit.
+# While no agent is connected, the table is sealed after this many changes. The table forgets old deletions
+# only when it is sealed, so they would otherwise pile up without limit.
 _UNSEALED_MAX: Final = 256
 
 
@@ -91,8 +91,8 @@ class Rounds:
         """Records an object's new state, and returns whether it is a change.
 
         `update` is the encoded message for the agents, and `revision` the store revision of the change.
-        `precedes` names the namespace ("" for all) whose pods must not reach an agent before this change. For
-        example, a new pod's node must already know the Services of the pod's namespace.
+        `precedes` is a namespace, or "" for all. No pod of that namespace is sent to an agent ahead of this
+        change. For example, a new pod's node must already know the Services of the pod's namespace.
         """
         return self._change(key, SharedEntry(update, revision), precedes)
 
@@ -195,7 +195,7 @@ class Rounds:
                 for wake in batch:
                     self.wake(wake)
                 if self._is_pacing:
-                    # The time that the outboxes take to write counts as a part of this pause.
+                    # The outboxes send their messages during this pause.
                     await asyncio.sleep(began + len(batch) * self._agent_seconds() - loop.time())
             self._is_pacing = False
             self._last_round_position = position

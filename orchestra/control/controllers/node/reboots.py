@@ -52,9 +52,9 @@ _BY_UID: Final = "reboot-uid"
 # Pods are evicted as through the eviction API, but with this message in their DisruptionTarget condition.
 _EVICTION_CAUSE: Final = replace(EVICTION_API_CAUSE, message="the node reboots")
 # The controller polls, because no event announces that a master is back or that a maintenance window opens.
-# The first interval applies while a reboot is requested or in progress. The second applies while a node only
-# reports that it needs one. In all other cases there is no polling.
+# The interval while a reboot is requested or in progress.
 _ACTIVE_POLL_NS: Final = NS_PER_SECOND
+# The interval while a node only reports that it needs a reboot. Without such a node, there is no polling.
 _IDLE_POLL_NS: Final = 30 * NS_PER_SECOND
 # The shortest time between two reconciles.
 _COOLDOWN_NS: Final = 50_000_000
@@ -115,9 +115,9 @@ class RebootsReconciler:
         await self._writes.wait_until_cached(key, self._nodes, self._pods)
         if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
-        # An earlier write that timed out may still have begun a reboot or evicted a pod, and the plan must
-        # see that. So bring the informers up to date. `check_guards` commits an empty transaction on the
-        # condition that this master still leads, or else raises. That updates `store.revision`.
+        # An earlier update or eviction that timed out may have been committed anyway, and the plan must see
+        # it. So bring the informers up to date. `check_guards` commits an empty transaction, which updates
+        # `store.revision`. It raises an error if this master no longer leads.
         await self._objects.check_guards()
         for informer in (self._nodes, self._pods):
             await informer.wait_revision(self._objects.store.revision)

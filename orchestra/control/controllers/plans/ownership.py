@@ -89,8 +89,8 @@ def plan_ownership(
         if controller is not None and controller.uid != owner.metadata.uid:
             continue
         if controller is None and MIRROR in metadata.annotations:
-            # The annotation MIRROR marks the mirror pod of a static pod, whose labels its node chooses. If
-            # such pods counted as replicas, one node could make the workload delete real pods as surplus.
+            # This is the mirror pod of a static pod. A node can give such pods any labels. If they counted as
+            # replicas, one node could make the workload delete its real pods as surplus.
             continue
         matches = selector.matches(metadata.labels)
         if controller is not None:

@@ -33,8 +33,7 @@ class EphemeralVolumesReconciler:
         self._caches = caches = VolumeCaches(context.informers)
         # The controller's workers start only once these caches are synced.
         self.informers = (caches.pods, caches.claims)
-        # `parts` is a mask of the object's parts (metadata, spec, status) whose updates call the handler.
-        # NO_PART is the empty mask, so only the creation and deletion of a pod call it.
+        # With NO_PART, no update of a pod calls the handler. Only its creation and its deletion do.
         caches.pods.subscribe(self._pod_changed, parts=NO_PART)
         caches.claims.subscribe(self._claim_changed)
 

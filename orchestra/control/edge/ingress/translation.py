@@ -64,8 +64,8 @@ class _Unranked(NamedTuple):
 
     rule: routes.Rule
     tier: Tier
-    # Set only for a "widened" rule, which `_invalid_path_rule` puts in the place of an invalid path. It is
-    # that path as a regular expression, whose length is used for the rank instead of the rule's own pattern.
+    # Set only for a "widened" rule, which stands in for an invalid path and matches more requests than that
+    # path (see `_invalid_path_rule`). It is the invalid path as a pattern, whose length counts for the rank.
     invalid_pattern: str | None = None
 
 
@@ -150,7 +150,7 @@ def translate(ingress: networking.Ingress, dependencies: IngressDependencies) ->
 
 class _Translator:
     def __init__(self, ingress: networking.Ingress, dependencies: IngressDependencies) -> None:
-        # The command `orchestra up` generates an Ingress for the application that it deploys. Its rules are
+        # The command `orchestra up` deploys an application, and generates an Ingress for it. Those rules are
         # only fallbacks, so that a user's own Ingress for the same host takes precedence.
         self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
         self._metadata = ingress.metadata
@@ -183,14 +183,14 @@ class _Translator:
         secured = frozenset(host for host, found in certificates.items() if host and found.covers(host))
         hosts: dict[HostKey, HostPart] = {}
         for host in {**rules, **certificates}:
-            served = [
+            ranked_rules = [
                 (rank_rule(it.rule, it.tier, widens=it.invalid_pattern), it.rule)
                 for it in rules.get(host, ())
             ]
-            https_rules = [each for each, _ in served]
+            https_rules = [each for each, _ in ranked_rules]
             http_rules = https_rules
             if self._redirects_to_https(host, host in secured or host in self._dependencies.secured_hosts):
-                http_rules = [each for pair in served for each in self._https_redirects(*pair)]
+                http_rules = [each for pair in ranked_rules for each in self._https_redirects(*pair)]
             # The wildcard of an Ingress matches exactly one DNS label.
             is_wildcard = "*" in host
             if http_rules:
@@ -281,7 +281,7 @@ class _Translator:
         Otherwise these requests would go to the next rule, and so perhaps to another application.
         """
         text = ingress_path.path[: PATH_LENGTH_MAX + 1]
-        # The text with which every match of the pattern begins, or the path up to a control character.
+        # The literal text at the start of the pattern. A plain path is cut at its first control character.
         prefix = literal_prefix(text) if is_pattern(ingress_path, self._settings) else printable_prefix(text)
         match = routes.Match(type=routes.Match.PATTERN, value=pattern_for_prefix(prefix))
         if self._settings.refusals:
@@ -374,11 +374,10 @@ class _Translator:
 
         `hosts` are the hosts of the Ingress's rules, where "" stands for a rule without a host. If an entry
         of `spec.tls` lists no hosts, its certificate is used for each of `hosts` for which it is valid, and
-        for "". In that last case, the proxy presents it only to clients that request one of its names.
+        for "". The proxy presents the certificate of "" only to clients that request a name that it covers.
         """
         found: dict[str, CheckedCertificate] = {}
-        # The certificates of the entries without hosts.
-        unlisted: list[CheckedCertificate] = []
+        certificates_without_hosts: list[CheckedCertificate] = []
         for tls in self._spec.tls:
             checked = self._dependencies.certificates[tls.secretName]
             if isinstance(checked, str):
@@ -388,7 +387,7 @@ class _Translator:
                     self._warn("InvalidCertificate", f"{checked}. HTTPS uses the default certificate")
                 continue
             if not tls.hosts and tls.secretName:
-                unlisted.append(checked)
+                certificates_without_hosts.append(checked)
             for host in tls.hosts:
                 # An entry without a secretName uses the default certificate, if that is valid for the host.
                 if tls.secretName or checked.covers(host):
@@ -400,12 +399,14 @@ class _Translator:
             if host not in found:
                 certificate = found.get(f"*.{host.partition('.')[2]}")
                 if certificate is None:
-                    certificate = next((each for each in unlisted if not host or each.covers(host)), None)
+                    certificate = next(
+                        (each for each in certificates_without_hosts if not host or each.covers(host)), None
+                    )
                 if certificate is not None:
                     found[host] = certificate
-        if unlisted and hosts and not found:
+        if certificates_without_hosts and hosts and not found:
             # A certificate's name is the NAMESPACE/NAME of its Secret.
-            secret = unlisted[0].certificate.name.partition("/")[2]
+            secret = certificates_without_hosts[0].certificate.name.partition("/")[2]
             self._warn(
                 "InvalidCertificate",
                 f'The certificate of the Secret "{secret}" is valid for none of the hosts',
@@ -437,5 +438,6 @@ class _Translator:
             yield rank_rule(challenges)._replace(rank=original.rank)
         redirect = routes.Redirect(status=308, scheme="https")
         redirecting = rank_rule(routes.Rule(source=self._source, path=path, redirect=redirect))
-        # The route table moves a widened rule behind other namespaces' valid rules that it would hide.
+        # Keep the mark of a widened rule (see `_Unranked`), with which the route table prevents it from
+        # hiding the valid rules of other namespaces.
         yield redirecting._replace(rank=original.rank, is_widened=original.is_widened)

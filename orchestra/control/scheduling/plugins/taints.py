@@ -24,8 +24,8 @@ class TaintToleration:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
-        # `view` is the scheduler's model of the cluster. `nodes` have passed all filters except those for
-        # capacity (free resources), which the scheduler runs lazily.
+        # `view` is the scheduler's model of the cluster. `nodes` have passed the filters, but have not been
+        # checked for capacity (free resources) yet.
         view = candidates.view
         shape = candidates.shape
         nodes = candidates.nodes
@@ -36,7 +36,7 @@ class TaintToleration:
             lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),
         )
         if not any(by_count):
-            # Every node has the count 0, so none is preferred. Nodes that a result leaves out score 0.
+            # The only key is the count 0, so no node is preferred. Nodes that a result leaves out score 0.
             return {}
         # `value_range` returns the lowest and the highest count among the nodes with capacity for the pod.
         _, highest = candidates.value_range({count: group & nodes for count, group in by_count.items()})

@@ -8,8 +8,8 @@ The node agent opens them in `node_routes.py`, and `probes.py` explains the pack
 
 A node reaches another node's pods either by a direct route or through that tunnel. A probe usually follows
 the routes, from this node's address in its pod CIDR (its *gateway*) to the other's. A NODE_ADDRESS_PING
-instead goes from this node's InternalIP (`layout.address`) to the other's (`path.address`). A TUNNEL_PING
-tests the tunnel, and USE_TUNNEL asks the other node to route through the tunnel too.
+instead goes from this node's InternalIP to the other's. A TUNNEL_PING tests the tunnel, and USE_TUNNEL asks
+the other node to route through the tunnel too.
 
 Source: raw(7), packet(7), ip(7), ipv6(7).
 """
@@ -40,7 +40,8 @@ _READ_BYTES: Final = 128
 # One event loop iteration reads at most this many packets, so that a flood cannot stall the agent.
 _READS_MAX: Final = 64
 _TUNNEL_KINDS: Final = (ProbeKind.TUNNEL_PING, ProbeKind.USE_TUNNEL)
-# Creates a socket in the network namespace that has the routes to pods. A rootless agent runs outside of it.
+# Creates a socket in the network namespace that has the routes to pods. A rootless agent (one that runs as an
+# ordinary user) is itself outside of that namespace.
 _open_socket: Final = netns.in_pod_network(socket.socket)
 
 
@@ -62,6 +63,7 @@ class ProbeSockets:
         self._on_probe = on_probe
         # This node's own address in its pod CIDR, by IP version.
         self._gateways = {family.version: family.gateway for family in layout.families}
+        # `layout.address` is this node's InternalIP.
         self._own_addresses = {ip.packed for ip in (layout.address, *self._gateways.values())}
         # The raw ICMP sockets, by IP version.
         self._raw: dict[int, socket.socket] = {}
@@ -143,6 +145,7 @@ class ProbeSockets:
             probe = probes.decode(message)
             if probe is None or destination not in self._own_addresses:
                 continue
+            # The frame is addressed to another machine's MAC address.
             if packet_type == socket.PACKET_OTHERHOST:
                 continue
             # Against forged probes: accept TUNNEL_PING and USE_TUNNEL only from the tunnel device, and no
@@ -155,7 +158,7 @@ class ProbeSockets:
 
 def _receive_pending(sock: socket.socket) -> Iterator[tuple[bytes, tuple[object, ...]]]:
     """Yields the queued packets, each with its socket address."""
-    # The error means that the queue is empty, or reports the failure of an earlier probe.
+    # An OSError ends the loop: the queue is empty, or the kernel reports an error about an earlier packet.
     with contextlib.suppress(OSError):
         for _ in range(_READS_MAX):
             yield sock.recvfrom(_READ_BYTES)

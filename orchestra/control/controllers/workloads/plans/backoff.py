@@ -4,7 +4,7 @@ A node may reject a pod or evict it at once, or a client may delete each new pod
 probably end the same way, so it is *held* for a while: 1 s, 2 s, 4 s … 5 min, like the restart of a crashing
 container in Kubernetes. Each such wait is a *round*. The first few replacements are not held. Nor is the
 replacement of a pod that lived for 10 s or more, or whose node became not ready after the pod was created.
-For a DaemonSet, a failed pod causes a wait whatever its age, and the waits grow to 15 min.
+For a DaemonSet, a failed pod counts as having ended early whatever its age, and the waits grow to 15 min.
 
 The workload controllers call these pure functions. The *owner* is the workload. Times are monotonic, except
 for `wall_ns`.
@@ -74,7 +74,7 @@ def after_early_end(
             cause=cause,
         )
     if state.round and now_ns < state.until_ns:
-        # A wait is running. This pod is probably from the same batch as the one whose end began the wait, so
+        # A wait is running. This pod was probably created together with the one whose end began the wait, so
         # no new round begins.
         return replace(state, held=state.held + 1, cause=cause)
     wait = wait_ns(state.round + 1, wait_max_ns)
@@ -128,7 +128,7 @@ def restored_state(age_ns: int, cause: str, now_ns: int) -> BackoffState:
 
 
 def has_ended_early(pod: core.Pod, node: core.Node | None, wall_ns: int) -> bool:
-    """Whether a pod that ends now has ended early, unless its node became not ready after its creation.
+    """Whether a pod that ends now is too young, and its node has not become unready since its creation.
 
     `node` is the pod's node, or None if it has none or the Node is gone. `wall_ns` is the current time.
     """
