@@ -1,6 +1,6 @@
 """The protobuf messages of core/v1, except PersistentVolumes and their claims, which are in `pb.storage`.
 
-They are defined in several files. Each file is imported when a message of it is first used.
+They are defined in the generated modules `core_v1_*_pb2`, which are imported only when a message is needed.
 """
 
 from typing import TYPE_CHECKING, Any

@@ -16,12 +16,12 @@ _OOM_SCORE = "-999"
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
-# The values for M_MMAP_THRESHOLD and M_TRIM_THRESHOLD. They exceed the size of the agent's I/O buffers, so
-# malloc keeps a freed buffer for reuse instead of returning it to the kernel.
+# malloc uses mmap only for blocks of at least _MMAP_BYTES, and shrinks the heap only when _TRIM_BYTES at its
+# top are free. Both exceed the size of the agent's I/O buffers, so malloc keeps a freed buffer for reuse.
 _MMAP_BYTES = 1 << 20
 _TRIM_BYTES = 4 << 20
-# The delay between activity and the release of memory. It doubles after each release, because a release costs
-# CPU time.
+# The delay between activity and a trim, which returns free memory to the operating system. It doubles after
+# each trim, because a trim costs CPU time.
 _WAIT_S = 10.0
 _WAIT_MAX_S = 600.0
 
@@ -50,12 +50,12 @@ class MemoryTrimmer:
         self._wait_s = _WAIT_S
 
     def schedule(self) -> None:
-        """Schedules a release, unless one is scheduled already. Call it after any activity."""
+        """Schedules a trim, unless one is scheduled already. Call it after any activity."""
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(self._wait_s, self._trim)
 
     def close(self) -> None:
-        """Cancels a scheduled release."""
+        """Cancels a scheduled trim."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -23,7 +23,7 @@ from orchestra_agent.node.tree_removal import remove_tree
 
 log = get_logger("agent.volumes")
 
-MACHINE_LOGS: Final = Path("/var/log")
+_VAR_LOG: Final = Path("/var/log")
 _PODS = "pods"
 _CONTAINERS = "containers"
 _NAME_MAX: Final = 255
@@ -32,8 +32,9 @@ _NAME_MAX: Final = 255
 def prepare(node_logs: Path) -> None:
     """Creates the subfolders of the log folder.
 
-    Call it before the container runtime starts. Orchestra can run a container in the node's root file system,
-    and then hides other pods' logs from it. The runtime can hide only a folder that exists when it starts.
+    Call it before the container runtime starts. Orchestra can run a container on the host's files instead of
+    an image. The runtime hides /var/log/pods from such a container, which could otherwise read other pods'
+    logs. It can hide only a folder that already exists when the runtime starts.
     """
     try:
         (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
@@ -126,13 +127,13 @@ def unpublish(link: Path) -> None:
 
 
 def resolve_host_path(link: Path, path: Path) -> Path:
-    """Returns the real path for a hostPath volume.
+    """Returns the real path for a hostPath volume. The pod's `link` serves to locate the node's log folder.
 
     The agent can be configured with another log folder than /var/log. Then /var/log and its pods/ and
     containers/ are redirected to that folder, so that log shippers work unchanged. No other path changes.
     """
-    is_about_logs = path == MACHINE_LOGS or any(
-        path.is_relative_to(MACHINE_LOGS / each) for each in (_PODS, _CONTAINERS)
+    is_about_logs = path == _VAR_LOG or any(
+        path.is_relative_to(_VAR_LOG / each) for each in (_PODS, _CONTAINERS)
     )
     folder = published_folder(link) if is_about_logs else None
-    return path if folder is None else folder.parents[1] / path.relative_to(MACHINE_LOGS)
+    return path if folder is None else folder.parents[1] / path.relative_to(_VAR_LOG)

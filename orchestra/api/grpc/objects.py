@@ -4,9 +4,10 @@ It is the gRPC counterpart of Kubernetes' REST API, and any master (control-plan
 ObjectStore implements the semantics. Each handler first gets the `ObjectRepresentation` of the request's
 kind, which hides the differences between built-in and custom kinds:
 
-- `version` is the requested API version of a custom kind, or None for a built-in kind. The store returns
-  objects in the version that is passed as `form=`.
-- `convert_items` converts stored objects of a custom kind to the API's protobuf message, bytes to bytes.
+- `version` is the requested API version of a custom kind, or None for a built-in kind. The store's methods
+  take it as the argument `form`, and return objects in that version.
+- `convert_items` re-encodes custom objects, which the store and this API keep in different protobuf messages.
+- `encode_write_result` encodes the object that a write has returned as an `api.Object`.
 - `effective_namespace` returns "" for a cluster-scoped kind.
 - `write_options` extracts a request's options for the store, such as the field manager.
 - `check_subresource` raises NotFound if the kind lacks the subresource.
@@ -50,8 +51,8 @@ from orchestra.store.objects import ObjectBatch, ObjectStore
 from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.verbs.patching import parse_patch
 
-# The size limit of a list page for Orchestra's own client. It is large because a user's script may read only
-# the first page. Other clients get PAGE_BYTES_MAX, which fits gRPC's default limit for a response.
+# The size limit of a list page for Orchestra's own client. It is large because a user's script might ignore
+# the continue token. Other clients get PAGE_BYTES_MAX, which fits gRPC's default limit for a response.
 OWN_CLIENT_LIST_BYTES_MAX: Final = RESPONSE_BYTES_MAX // 2
 # Orchestra's own client gets all events of a revision in one response, up to this size. A watch resumes only
 # at the start of a revision, so a client that disconnects after part of one gets those events again. The 4096
@@ -131,8 +132,8 @@ class ObjectsService:
         revision = parse_resource_version(request.resource_version)
         bytes_max = OWN_CLIENT_WATCH_BYTES_MAX if _is_own_client(context) else PAGE_BYTES_MAX
         encoder = _WatchEncoder(request.allow_bookmarks, initial=revision == 0, bytes_max=bytes_max)
-        # This raises Expired if `revision` is from before the namespace was created. Such a watch could
-        # reveal the objects of an earlier, deleted namespace with the same name.
+        # A watch from a revision before the namespace was created could reveal the objects of an earlier
+        # namespace with the same name. This raises Expired for it, unless the caller may watch cluster-wide.
         await self.open_watches.check_start(
             representation.kind, representation.effective_namespace(request.namespace), revision
         )

@@ -1,7 +1,7 @@
 """Implements `orchestra cp`, which copies files and directories to and from containers.
 
-Like `kubectl cp`, it runs `tar` in the container through exec. The local archive code blocks, so it runs in a
-thread. An `Exchange` is one exec call: it carries the command's input, its output and its exit code.
+Like `kubectl cp`, it runs `tar` in the container through exec. Local packing and unpacking are blocking, so
+they run in a thread. An `Exchange` is one exec call: it carries the command's input, output and exit code.
 
 A `Session` is one run of `orchestra cp`: its flags' values (`options`), its `arguments`, and its API client.
 """
@@ -115,19 +115,19 @@ class _ContainerCommands:
         self._pod = pod
         self._container = container
 
-    def tar(self, *words: str, stdin: bool = False) -> Exchange:
+    def tar(self, *arguments: str, stdin: bool = False) -> Exchange:
         """Runs tar, with variables that make GNU tar archive sparse files compactly and print English."""
-        return self._exec("env", "TAR_OPTIONS=--sparse", "LC_MESSAGES=C", "tar", *words, stdin=stdin)
+        return self._exec("env", "TAR_OPTIONS=--sparse", "LC_MESSAGES=C", "tar", *arguments, stdin=stdin)
 
-    def _exec(self, *words: str, stdin: bool = False) -> Exchange:
+    def _exec(self, *arguments: str, stdin: bool = False) -> Exchange:
         metadata = self._pod.metadata
         return self._session.client.exec(
-            metadata.namespace, metadata.name, words, container=self._container, stdin=stdin
+            metadata.namespace, metadata.name, arguments, container=self._container, stdin=stdin
         )
 
-    async def test(self, *words: str) -> bool:
+    async def test(self, *arguments: str) -> bool:
         """Runs `test` with these arguments in the container, and returns whether it succeeded."""
-        async with self._exec("test", *words) as command:
+        async with self._exec("test", *arguments) as command:
             return (await command.communicate()).exit_code == 0
 
     def overwrite(self, path: str) -> Exchange:
@@ -170,8 +170,8 @@ async def _upload(session: Session, source: Path, container: _ContainerCommands,
         await _run_with_input(container.overwrite(real_target), lambda stream: _write_file_to(source, stream))
         return
     folder, name = posixpath.split(posixpath.normpath(real_target))
-    words = ["--no-same-permissions", "--no-same-owner", "-m"] if session.options.no_preserve else ["-p"]
-    unpacking = container.tar(*words, "-xf", "-", "-C", folder or ".", stdin=True)
+    tar_flags = ["--no-same-permissions", "--no-same-owner", "-m"] if session.options.no_preserve else ["-p"]
+    unpacking = container.tar(*tar_flags, "-xf", "-", "-C", folder or ".", stdin=True)
     warn = _thread_safe_warn(session)
     # `pack` writes the source as a tar archive, under `name`. With `holes`, sparse files stay sparse.
     await _run_with_input(unpacking, lambda stream: pack(source, name, stream, warn, holes=has_gnu_tar))
@@ -251,7 +251,7 @@ async def _cp(session: Session) -> int:
     if remote.namespace:
         session.settings = session.settings._replace(namespace=remote.namespace)
     try:
-        pod, _named_object = await pod_named(session, remote.pod)
+        pod, _ = await pod_named(session, remote.pod)
     except NotFound as error:
         # In `deploy/web:/tmp`, the user probably means the Deployment `web`, but `deploy` is parsed as a
         # namespace. Explain that if the supposed namespace is the name or short name of a built-in kind.

@@ -68,6 +68,7 @@ def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]
 
 
 def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
+    # The host in the master's --advertise=HOST:PORT, or "" without that flag.
     address = purpose.flag(MASTER, "advertise").rpartition(":")[0].strip("[]")
     # `lacks_address` is False when in doubt: for a host name, or a public address that NAT may map to the
     # machine. `facts.address` is the machine's own IP address, as the script has detected it.
@@ -91,6 +92,7 @@ def _architecture_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 
 def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
+    """Yields findings for the cgroup controllers that pods' resource limits need and the machine lacks."""
     missing = [name for name in ("cpu", "memory", "pids") if name not in facts.controllers]
     if len(missing) == 3:
         yield Finding(
@@ -122,7 +124,7 @@ def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 
 def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
-    """Yields a finding for each port that is in use, and that a role which is not installed yet needs."""
+    """Yields a finding for each needed port that is in use. Roles that are installed already are skipped."""
     for port in purpose.ports_to_be_bound:
         # `facts.ports` has the name of the program that listens on each port in use, or "" if it is unknown.
         program = facts.ports.get((port.protocol, port.number))
@@ -152,7 +154,7 @@ def unwritable_disk_finding(disk: DiskFacts, needed_bytes: int) -> Finding | Non
     if "ro" in disk.options:
         remedy = f"look for disk errors in `dmesg`; if there are none: `mount -o remount,rw {mount}`"
         return Finding(f"{disk_name} is read-only", remedy, is_fatal=True)
-    if not disk.has_inodes:
+    if not disk.has_inodes:  # No inode is free.
         remedy = f"delete files: `du -x --inodes -d2 {mount}` shows where most are"
         return Finding(f"{disk_name} has no inode left for a new file", remedy, is_fatal=True)
     return _low_space_finding(disk, is_fatal=True) if disk.free_bytes < needed_bytes else None
@@ -210,7 +212,10 @@ def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 
 def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
-    """Yields a finding for each firewall tool whose rules drop pods' packets."""
+    """Yields a finding for each firewall tool whose rules drop pods' packets.
+
+    A node agent that detects such drops when it sets up the pod network runs without that network.
+    """
     # `facts.firewalls` has the chains that drop packets by default. A chain's `owner` is the tool that
     # manages it, and `has_pod_rule` is whether its table already has a rule for pods' traffic. Chains of
     # iptables, Docker and ufw are ignored, because the node agent adds its own rules to them.

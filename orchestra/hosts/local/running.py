@@ -38,7 +38,8 @@ async def keep_running(
         return
     bringing_up.result()
     await first_of(stop.wait(), cluster.failed.wait(), *([maintain()] if maintain else []))
-    # `failed` is set when too few masters are left, because the others have repeatedly failed to start.
+    # `failed` is set when so many masters have repeatedly failed to start that no majority is left. With an
+    # external store, it is set only when no master is left.
     if cluster.failed.is_set():
         raise cluster.start_error()
 

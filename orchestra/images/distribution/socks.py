@@ -35,7 +35,7 @@ def connector(proxy: URL) -> aiohttp.BaseConnector:
 def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
     """Turns the errors of the SOCKS connector, which are not aiohttp's own, into RegistryError."""
     name = f"the proxy {proxy.host}:{proxy.port or _DEFAULT_PORT}"
-    through = f"cannot connect to {server.host}:{server.port} through {name}"
+    cannot_connect = f"cannot connect to {server.host}:{server.port} through {name}"
     try:
         yield
     except aiohttp_socks.ProxyConnectionError as error:
@@ -46,9 +46,10 @@ def as_registry_errors(proxy: URL, server: URL) -> Iterator[None]:
         why = socket_error_message(cause) if isinstance(cause, OSError) else error
         raise RegistryError(f"cannot connect to {name}: {why}") from error
     except (aiohttp_socks.ProxyError, aiohttp_socks.ProxyTimeoutError) as error:
-        raise RegistryError(f"{through}: {error}") from error
+        raise RegistryError(f"{cannot_connect}: {error}") from error
     except aiohttp.ClientOSError as error:
         if not isinstance(error.__cause__, ssl.SSLError):
             raise
+        # `cause_of` explains the TLS error in words. This process is the TLS client.
         tls_message = cause_of(error.__cause__, server_side=False)
-        raise RegistryError(f"{through}: {tls_message}") from error
+        raise RegistryError(f"{cannot_connect}: {tls_message}") from error

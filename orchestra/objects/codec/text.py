@@ -6,8 +6,8 @@ and values as that of the normal encoder, `served_json`.
 Most field values are the same in many pods. So each field has a cache from encoded values to their JSON, and
 each message type caches its layout: where the fields begin in a message of a given length. One
 `Struct.unpack` then splits a message into its fields, and each field costs one lookup. Messages of the same
-length may differ in layout, so the tag and length in each slice are checked. Anything unusual falls back to
-the normal encoder.
+length may differ in layout, so the tag and length at the start of each field are checked. Anything unusual
+falls back to the normal encoder.
 
 An object's metadata, spec and status are seldom identical to another's, so caching them does not help. But
 among the pods of a workload they differ only in some strings and times. They are therefore written from a
@@ -50,8 +50,8 @@ _ENTRY_BYTES = 150
 # Nothing that contains this annotation is cached. It may hold the values of a Secret, even when only the
 # Secret's metadata is sent.
 _LAST_APPLIED = b"kubectl.kubernetes.io/last-applied-configuration"
-# Making a template costs as much as encoding several messages. A "misfit" is a message that matches no
-# template. For each message length, a template is made at this many misfits, and whenever that count doubles.
+# A "misfit" is a message that matches no template. Making a template costs as much as encoding several
+# messages, so one is made only from the 8th, 16th, 32nd, ... misfit of each message type and length.
 MISFITS_BEFORE_TEMPLATE = 8
 # The most templates that are kept for one message type and length.
 _TEMPLATES_MAX = 8
@@ -60,14 +60,15 @@ _TEMPLATES_MAX = 8
 def json_of(message_type: type[Message], encoded: bytes) -> bytes:
     """Returns an encoded message as compact JSON on one line, without apiVersion and kind.
 
-    Nothing is cached for a type with a field that holds secret values, such as Secret. Raises: DecodeError.
+    A type that can hold secret values, such as Secret, always goes through the normal encoder, so that these
+    values never stay in a cache. Raises: DecodeError.
     """
     schema = schema_of(message_type)
     if schema.is_custom:
         return _custom_json(message_type, encoded)
     writer = _top_level_writer(schema)
     try:
-        # The members begin with a comma, which [1:] removes.
+        # The members (the "name":value pairs) each have a comma in front. [1:] removes the first comma.
         text = "" if writer is None else f"{{{writer.top_level_members(encoded)[1:]}}}"
     except (_NeedsNormalEncoder, UnicodeDecodeError, RecursionError):
         text = ""
@@ -93,7 +94,7 @@ class _Mismatch(Exception):
 
 
 class _NeedsNormalEncoder(Exception):
-    """A message needs the normal encoder: it is corrupt, or a field is unknown or not contiguous."""
+    """A message needs the normal encoder: it is corrupt, or a field is unknown or split by another field."""
 
 
 # What slicing a message by the wrong layout can raise.
@@ -106,8 +107,8 @@ class _CacheBudget:
     def __init__(self) -> None:
         # The estimated size of all entries, in bytes.
         self.size = 0
-        # Counts the lookups that found no cached value, and the messages that were written from a template.
-        # `_FieldCache` does not cache a value if this count grew while the value was being written.
+        # Counts the values that are unlikely to recur: those that were not found in a cache, and those that
+        # were written from a template. `_FieldCache` does not cache a message that contains such a value.
         self.misses = 0
         # The caches that have entries.
         self._tables: list[dict[Any, Any]] = []
@@ -297,7 +298,7 @@ class _Writer:
         return text
 
     def _layout_of(self, data: bytes) -> _Layout:
-        """Scans a message for its layout. Raises: _Mismatch unless each field is known and contiguous."""
+        """Scans a message for its layout. Raises: _Mismatch if a field is unknown, or split by another."""
         # The bytes that each field takes, by field number, in the order of the message.
         sizes: dict[int, int] = {}
         at = last = 0

@@ -80,7 +80,7 @@ REVIEW_DOCS: Mapping[str, Mapping[str, str]] = {
     "SelfSubjectAccessReviewSpec": {"": "A request of the caller.", **_REQUEST_ATTRIBUTES},
     "ResourceAttributes": {
         "": "A request about a resource.",
-        # The node authorizer lets a node's kubelet list pods only with the selector spec.nodeName=<its node>.
+        # The selector matters because a kubelet is authorized to list pods only with spec.nodeName=NODE.
         "fieldSelector": "The request's field selector. It matters for a node that lists its pods.",
         "group": "The resource's API group, or * for all.",
         "labelSelector": "The request's label selector. Authorization ignores it.",

@@ -24,7 +24,7 @@ def access_modes_text(modes: Sequence[str]) -> str:
 
 
 def storage_size_text(amounts: Mapping[str, meta.Quantity]) -> str:
-    """Returns the `storage` entry of a capacity or of resource requests, such as `1Gi`."""
+    """Returns the text of the quantity `storage` in a capacity or in resource requests, such as `1Gi`."""
     return amounts["storage"].string if "storage" in amounts else "0"
 
 

@@ -46,6 +46,7 @@ class LeaseStrategy(Strategy[coordination.Lease]):
         errors.at_least("spec.leaseTransitions", spec.leaseTransitions, minimum=0)
         if "/" in spec.strategy:
             # `spec.strategy` names a method of leader election. A custom one has a prefix: example.com/name.
+            # Kubernetes itself defines only OldestEmulationVersion.
             errors.check("spec.strategy", spec.strategy, names.qualified_name)
         else:
             errors.one_of_if_set("spec", spec, field="strategy", supported=("OldestEmulationVersion",))

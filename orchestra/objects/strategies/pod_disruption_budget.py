@@ -45,7 +45,7 @@ DOCS = {
         "observedGeneration": "The generation that the status describes.",
     },
 }
-# The spec's two "bounds" and the status's pod counts, with their titles in `describe`.
+# The titles that `describe` prints for the two bounds in the spec, and for the pod counts in the status.
 _BOUND_TITLES = {"minAvailable": "Min available", "maxUnavailable": "Max unavailable"}
 _COUNT_TITLES = {
     "disruptionsAllowed": "Allowed disruptions",

@@ -14,8 +14,8 @@ from orchestra.objects.traffic.peers import DNS_PORT, Role, TrafficEndpoint
 POLICY_DROPPED_REASON: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
-# Finds the direction (group 1) and the remote IP address (group 2) in a result of `drop_message`. It is
-# compiled at its first use.
+# Finds the direction (group 1) and the remote IP address (group 2) in a result of `drop_message`.
+# `lazy_pattern` is like `re.compile`, but compiles the pattern at its first use.
 _PEER: Final = lazy_pattern(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")
 
 

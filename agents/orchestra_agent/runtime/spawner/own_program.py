@@ -43,8 +43,8 @@ def protect(*, has_own_mounts: bool) -> None:
         syscalls.mount_read_only(program)
         os.execv(sys.executable, sys.orig_argv)
     except OSError as error:
-        # If the node itself is a container, root may be unable to mount. This must not be fatal: during an
-        # upgrade the spawner already has containers, which would all end if it exited.
+        # If the node itself is a container, root may be unable to mount. This must not be fatal: an
+        # upgraded spawner also calls this function, and its running containers would end if it exited.
         print(f"cannot run from a read-only mount of {program}: {error}", file=sys.stderr, flush=True)
 
 
@@ -52,8 +52,9 @@ def protect_at_start(arguments: list[str]) -> None:
     """Calls `protect` for a new spawner, before the spawner imports the rest of its code.
 
     `arguments` is the spawner's command line, which has its mode and its container runtime. The mode is
-    "start" for a new spawner. With any other mode, this function does nothing. It also does nothing for the
-    runtime "host", which runs containers as plain processes, without Linux namespaces.
+    "start" for a new spawner. The other modes belong to the upgrade of a running spawner, for which `main.py`
+    calls `protect`. The runtime "host" is not protected: it runs containers as plain processes, without Linux
+    namespaces.
     """
     mode = arguments[1]
     if mode == "start":

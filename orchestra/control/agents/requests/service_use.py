@@ -3,7 +3,7 @@
 Orchestra can scale an idle workload to zero replicas, and up again when its Service is used. A client or a
 master (control plane server) that connects directly to a pod bypasses the Service, so it declares the use by
 opening a stream with a `UseRequest`. `api/requests/pod_streams.py` then calls this on the master that runs
-the controllers. `ServiceUse` tells the scale-to-zero controller which Services are in use.
+the controllers. `ServiceUse.using` wakes a Service's workloads, and keeps them awake during a `with` block.
 """
 
 import asyncio
@@ -27,7 +27,8 @@ async def use_service(
     `service` is namespace/name. Yields one encoded `StreamOutput(opened=True)` once a pod is ready. If the
     Service does not use scale-to-zero, it yields that at once.
 
-    Raises: Unavailable when this master stops being the leader that runs the controllers (`use.closed`).
+    Raises: Unavailable once the event `use.closed` is set, which means that this master is no longer the
+    leader that runs the controllers.
     """
     changed = asyncio.Event()
 

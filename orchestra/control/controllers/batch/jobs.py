@@ -49,12 +49,12 @@ from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 from orchestra.store.informer import BY_CONTROLLER
 
-# The name of the index that lists, by their Job's uid, the pods that still run or are not counted yet. A step
-# reads only these, so pods that were already counted cost nothing.
-_UNCOUNTED = "unsettled"
+# The name of the index that lists, by their Job's uid, the "unsettled" pods: those that still run, or whose
+# success or failure is not counted yet. A step reads only these, so the other pods cost nothing.
+_UNSETTLED_INDEX = "unsettled"
 
 
-def _uncounted_pod_keys(pod: core.Pod) -> Iterable[str]:
+def _unsettled_pod_keys(pod: core.Pod) -> Iterable[str]:
     owner = controller_of(pod.metadata)
     if owner is None or owner.kind != JOB.kind or (has_ended(pod) and not has_tracking_finalizer(pod)):
         return ()
@@ -90,14 +90,14 @@ class JobsReconciler:
         # Writes to the store, and remembers for which Job each write was made.
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         # `Dependents` queues a Job whenever the Job or one of its pods changes. It also adopts and releases
-        # pods. `may_run_pods` is true for a Job that has not finished and is not being deleted.
+        # pods. Only a Job that `may_run_pods` adopts any: one that has not finished and is not being deleted.
         self._dependents = Dependents(
             context, JOB, POD, self.queue, self._writes, _is_relevant_change, may_adopt=jobs.may_run_pods
         )
-        # The informers of Jobs and of pods.
+        # The informers of Jobs (`owners`) and of pods (`cache`).
         self._jobs = self._dependents.owners
         self._pods = self._dependents.cache
-        self._pods.add_index(_UNCOUNTED, _uncounted_pod_keys)
+        self._pods.add_index(_UNSETTLED_INDEX, _unsettled_pod_keys)
         self._recorder = context.recorder("job-controller")
         # Creates and deletes pods. It needs no back-off, because `plan` applies the Job's own.
         self._control = PodControl(
@@ -119,14 +119,14 @@ class JobsReconciler:
         if job is None or not jobs.may_run_pods(job) or not jobs.has_built_in_controller(job):
             self._states.pop(key, None)
             return DONE
-        uncounted = [
+        unsettled = [
             pod
-            for pod in self._pods.by_index(_UNCOUNTED, job.metadata.uid)
+            for pod in self._pods.by_index(_UNSETTLED_INDEX, job.metadata.uid)
             if pod.metadata.namespace == key[0]
         ]
         # Only active pods are adopted: a pod that has ended may have been counted by an earlier owner.
         orphans = self._dependents.orphans_for(job)
-        ownership = plan_ownership(job, uncounted + orphans, may_adopt=is_active)
+        ownership = plan_ownership(job, unsettled + orphans, may_adopt=is_active)
         if await self._adopt_and_track(job, ownership):
             return ReconcileResult(requeue_after_ns=0)
         state = self._state_of(job)
@@ -140,10 +140,11 @@ class JobsReconciler:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         await self._apply_step(job, step)
         # A Job with many pods is not reconciled again for a moment, so that many changes cost one reconcile.
-        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(uncounted)))
+        return ReconcileResult(cooldown_ns=cooldown_ns_for(len(unsettled)))
 
     async def _adopt_and_track(self, job: batch.Job, ownership: OwnershipPlan[core.Pod]) -> bool:
         """Adopts and releases pods, and adds the finalizer to active pods. Returns whether it wrote."""
+        # If there are pods to adopt, any other pods that lack the finalizer get it in the next reconcile.
         needing_finalizer = list(ownership.adopt)
         if not needing_finalizer:
             needing_finalizer = [

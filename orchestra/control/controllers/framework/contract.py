@@ -124,8 +124,8 @@ class ControllerContext:
 
         A master is a control plane server. Unlike a kubelet, a node agent kills these pods before this time
         is over, so that they never run at the same time as their replacements. The time is called the node's
-        "lease", but it is not a Lease object. In a large cluster, the control plane lengthens it by at most
-        `lease_extension_ns`.
+        "lease", but it is not a Lease object. In a large cluster, the control plane lengthens the configured
+        time by up to `lease_extension_ns`, so the result includes that.
         """
         return self.settings.node_lease_ms * NS_PER_MS + self.liveness.lease_extension_ns
 
@@ -136,8 +136,8 @@ class ControllerContext:
         The leader is the master that was elected to run the controllers. A standby master already runs the
         informers' handlers, but no workers.
         """
-        # `guards` are preconditions that are added to each of the controllers' writes. Until this master is
-        # the leader they are NO_TERM, a precondition that is always false.
+        # `guards` are preconditions that are added to each of the controllers' writes. Until this master's
+        # term as the leader begins, they are NO_TERM, a precondition that is always false.
         return self.objects.guarded_store.guards == NO_TERM
 
 
@@ -163,7 +163,8 @@ class Reconciler(Protocol[K]):
 
         A standby master (one that is not yet the leader) calls this while its pod cache is still empty, and
         does not call it again on becoming the leader. Keys that are derived from pods are then missing. So
-        the controller's pod handler must queue them too, for every pod that enters the cache, in any phase.
+        the controller's pod handler must queue them too, for every pod that enters the cache, even one that
+        has already finished.
         """
         ...
 

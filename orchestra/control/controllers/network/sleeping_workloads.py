@@ -45,7 +45,8 @@ class ScaleToZeroEntry:
 
     kind: Kind
     workload: ScalableObject
-    # The names of the Services that select its pod template, each mapped to whether it has a cluster IP.
+    # The names of the Services that select its pod template, each mapped to whether it has a cluster IP. The
+    # workload is put to sleep only if one has, because a connection to a headless Service cannot wake it.
     services: dict[str, bool] = field(default_factory=dict)
     # Whether `record_use` has recorded a connection or request that the controller has not acted on yet.
     has_pending_use: bool = False
@@ -108,7 +109,7 @@ class ScaleToZeroIndex:
         return None if owner is None else self.by_uid.get(owner.uid)
 
     def is_withdrawn(self, pod: core.Pod) -> bool:
-        """Whether a pod of an indexed workload must get no new connection, because it stops or soon will."""
+        """Whether a pod of an indexed workload must get no new connection: it is, or will be, stopping."""
         entry = self.owner_of_pod(pod)
         if entry is None:
             return False
@@ -119,7 +120,8 @@ class ScaleToZeroIndex:
 
         Normally each object has its own limit, and the result is "". But each wake creates new pods, and each
         of them would start with an unused limit. So all pods of an indexed workload share the limit
-        "UID/pods", where UID is the workload's. The workload has a separate one, such as "UID/deployments".
+        "UID/pods", where UID is the workload's. Events about the workload object itself count against
+        another limit, such as "UID/deployments".
         """
         kind = kind_of(obj)
         metadata = obj.metadata

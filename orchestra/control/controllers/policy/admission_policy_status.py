@@ -52,8 +52,8 @@ class PolicyStatusReconciler:
             return DONE
         # The type checker is imported late, so that a cluster without policies never loads it.
         checking = await import_in_thread("orchestra.objects.expressions.type_checking")
-        # The expressions are checked against the schemas of the resources that the policy's rules match, and
-        # of its paramKind. (The type checker's word for a kind in one API version is "form".)
+        # `forms_to_check` looks up the API resources that the policy's rules name, and that of its paramKind.
+        # The expressions are checked against the schemas of these resources.
         matched_resources, param_resource = checking.forms_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation

@@ -78,6 +78,7 @@ def _operation(op: Op) -> rpc.RequestOp:
 
 
 def _compare(compare: Compare) -> rpc.Compare:
+    # As in etcd, a comparison's `result` is its operator, such as EQUAL or LESS.
     message = rpc.Compare(
         result=rpc.Compare.CompareResult.ValueType(compare.result),
         target=rpc.Compare.CompareTarget.ValueType(compare.target),
@@ -100,7 +101,7 @@ _OPERANDS: Mapping[CompareTarget, str] = {
 
 
 def key_value(message: kv.KeyValue) -> KeyValue:
-    """A KeyValue from etcd's message."""
+    """Converts etcd's KeyValue to Orchestra's."""
     return KeyValue(
         message.key,
         message.value,
@@ -112,7 +113,7 @@ def key_value(message: kv.KeyValue) -> KeyValue:
 
 
 def event(message: kv.Event) -> Event:
-    """An Event from etcd's message."""
+    """Converts etcd's watch event to Orchestra's."""
     before = key_value(message.prev_kv) if message.HasField("prev_kv") else None
     if message.type == kv.Event.DELETE:
         # In a delete event, etcd sets only the key and the mod revision, which is that of the deletion.

@@ -5,9 +5,9 @@ eviction as the CREATE of an Eviction. They do not see the write of the pod that
 
 `_retrier` reads the stored pod, passes it to a function `request` that returns the write, and repeats that
 after a conflict. `run_optimistically` first tries with this server's local, possibly stale, copy of the pod.
-`review_dispatcher` calls the webhooks and policies. Its `configurations.current` is a cache of those that are
-configured. `write_options.strict` asks for exactly Kubernetes' validation, as the REST API does, and the
-module `strict` has helpers for such checks.
+`review_dispatcher` calls the webhooks and policies, and caches their configurations in
+`configurations.current`. `write_options.strict` asks for exactly Kubernetes' validation, as the REST API
+does; Orchestra's gRPC API is laxer by default. The module `strict` has helpers for Kubernetes' checks.
 """
 
 from collections.abc import Callable, Mapping
@@ -80,7 +80,8 @@ class PodWriter(ApplyingWriter):
         `cause` has the reason for the pod's condition DisruptionTarget. The default is the Eviction API's.
         Raises: the errors of `delete`, and TooManyRequests if a budget forbids the eviction.
         """
-        # With `is_delete`, as for the scheduler's preemption, webhooks get no Eviction, but the pod's DELETE.
+        # Some causes, such as preemption by the scheduler, set `is_delete`. Webhooks then see a DELETE of the
+        # pod instead of an Eviction.
         if not cause.is_delete:
             # Webhooks run before the budgets are checked, because some operators use an eviction webhook as
             # the signal to move the pod themselves.
@@ -142,7 +143,8 @@ class PodWriter(ApplyingWriter):
             resource = POD if is_subresource else _BINDINGS
             subresource = "binding" if is_subresource else ""
             # `trusts_cache` skips rereading the webhook configurations if no cached one matches. No webhook
-            # is missed: if the stored configurations have changed, the pod's write conflicts and is retried.
+            # is missed: the transaction that writes the pod checks that the cache is current, and if it is
+            # not, `request` runs again.
             binding: core.Binding = await self.review_dispatcher.review_subresource(
                 resource,
                 subresource,

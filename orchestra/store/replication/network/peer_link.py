@@ -5,8 +5,8 @@ a broken stream. `grpc_transport.py` has one PeerLink for each peer, and `server
 Each member is a master, one of the cluster's control plane servers. An "incarnation" is a random id for one
 run of a member's process, by which the transport detects two processes that have the same member id.
 
-A `TlsFor` returns the TLS settings for an address, or None for plain text. A master may start without a
-certificate and get one later, so a link may have to switch to TLS. The transport then calls `tls_changed`.
+The function `tls` (a `TlsFor`) returns the TLS settings for an address, or None for plain text. A master may
+start without a certificate and get one later. The transport then calls `tls_changed`, to switch to TLS.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ FROM_KEY: Final = "orchestra-from"
 TO_KEY: Final = "orchestra-to"
 # The addresses at which peers can reach the caller, separated by commas.
 ADDRESSES_KEY: Final = "orchestra-addresses"
-# The incarnation. Both the caller and the server send theirs.
+# The caller and the server each send their own incarnation under this key.
 INCARNATION_KEY: Final = "orchestra-life"
 # Present in the server's initial metadata if it has accepted the stream.
 ACCEPTED_KEY: Final = "orchestra-taken"
@@ -137,7 +137,7 @@ class PeerLink:
         self._call: Call | None = None
         # The last reason for a failure that was logged, so that it is not logged at every attempt.
         self._last_logged_reason = ""
-        # The address and the TLS settings of the last stream that the peer accepted.
+        # The address and TLS settings of the last accepted stream. `_busy_notifier` connects with these too.
         self._endpoint: tuple[str, Tls | None] | None = None
         # A thread that tells the peer that this member is alive while the event loop is too overloaded to
         # send Raft heartbeats. That prevents a needless election. It is started when first needed.
@@ -168,9 +168,9 @@ class PeerLink:
     def report_on_time(self, term: int) -> None:
         """Tells the BusyNotifier that the event loop is running. It is called at each heartbeat interval.
 
-        If a call is overdue, the notifier tells the peer that this member is alive. `term` is the current
-        Raft term if either this member or the peer is the leader. Otherwise it is 0, which turns the notifier
-        off, because two followers exchange no heartbeats.
+        If this method is not called in time, the notifier tells the peer that this member is alive. `term` is
+        the current Raft term if either this member or the peer is the leader. Otherwise it is 0, which turns
+        the notifier off, because two followers exchange no heartbeats.
         """
         if self._busy_notifier is None and term:
             self._busy_notifier = BusyNotifier(lambda: self._endpoint if self._open else None, self._metadata)

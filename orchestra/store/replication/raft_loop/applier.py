@@ -1,8 +1,9 @@
 """Applies committed Raft entries to the key-value state machine, and completes the writes that wait for them.
 
-The Raft loop (`driver.py`) calls it with one "slice" of entries at a time, and yields to the event loop
-between slices. The data of an entry is a header followed by an encoded command. The header has the id of the
-member that proposed the command, and the sequence number that this proposer gave it.
+Orchestra's own store has etcd's data model: keys, revisions, leases and compaction. The Raft loop
+(`driver.py`) calls this module with one "slice" of entries at a time, and yields to the event loop between
+slices. The data of an entry is a header followed by an encoded command. The header has the id of the member
+that proposed the command, and the sequence number that this proposer gave it.
 
 A "proposal" is a write that this member has submitted to Raft, and whose caller waits for the result. The
 `LocalStore` serves reads and watches from the state machine, and its `applied()` notifies the watches.
@@ -28,7 +29,7 @@ from orchestra.store.replication.requests.proposals import (
 # The most entries that the Raft loop passes to `apply_slice`. Applying them takes a few milliseconds.
 SLICE_ENTRIES = 128
 # A slice also ends once the history of events that is kept for watches has grown or shrunk by this many. One
-# entry can be enough: revoking an etcd lease adds an event for each of its keys, and a compaction drops many.
+# entry can be enough: revoking a lease adds an event for each of its keys, and a compaction drops many.
 _SLICE_EVENTS = 1000
 
 
@@ -71,7 +72,8 @@ class EntryApplier:
                 break
             if entry.term != self.applied_term:
                 self.applied_term = entry.term
-                # A proposal from an earlier term that has not been applied by now is lost, and is sent again.
+                # A proposal that was sent in an earlier term and is not applied by now will never be
+                # committed. This call queues such proposals to be sent again.
                 proposals.on_term_applied(entry.term)
             if entry.kind is not EntryKind.NORMAL or not entry.data:
                 # The entry has no command, so only the applied index advances.

@@ -95,13 +95,14 @@ class _Planner:
     def sync_new(self, *, create: bool) -> None:
         """Annotates the new ReplicaSet. If there is none and `create` is set, it plans its creation.
 
-        The ReplicaSet gets a copy of the Deployment's annotations, and the next revision number.
+        The ReplicaSet gets a copy of the Deployment's annotations, and a revision number above all old ones.
         """
         deployment = self.deployment
         revision = deployment_revisions.max_revision(draft.original for draft in self.old) + 1
         if self.new is not None:
             changed = self.new.changed
-            # With `exists`, a revision number that is replaced is kept in the annotation revision-history.
+            # After a rollback, an existing ReplicaSet becomes the new one and gets a higher revision number.
+            # With `exists`, its previous number is added to the annotation revision-history.
             deployment_revisions.annotate_new(deployment, changed, revision, exists=True)
             if changed.spec.minReadySeconds != deployment.spec.minReadySeconds:
                 changed.spec.minReadySeconds = deployment.spec.minReadySeconds
@@ -168,7 +169,7 @@ class _Planner:
     def recreate(self) -> None:
         """Recreate: scales old ReplicaSets to 0, and the new one up once their pods are gone."""
         self.sync_new(create=False)
-        # A draft is active if its size is above 0.
+        # The old ReplicaSets whose size is above 0.
         active_old = deployment_scaling.active(self.old)
         for draft in active_old:
             draft.size = 0
@@ -210,7 +211,7 @@ class _Planner:
         return tuple(ReplicaSetChange(draft.original, draft.changed) for draft in changed_drafts)
 
     def finish(self, *, progress: bool) -> DeploymentPlan:
-        """Returns the plan. With `progress`, it also updates the status's condition Progressing."""
+        """Returns the plan. With `progress`, it updates the conditions Progressing and ReplicaFailure."""
         deployment = apps.Deployment()
         deployment.CopyFrom(self.deployment)
         deployment.status.CopyFrom(self.draft_status)
@@ -218,7 +219,6 @@ class _Planner:
         status = deployment_status.status_with_counts(deployment, self.drafts, self.new, self.now_ns)
         if progress:
             deployment_status.report_progress(deployment, status, self.new, self.now_ns)
-            # If a ReplicaSet has the condition ReplicaFailure, this copies it into `status`.
             deployment_status.report_failure(status, self.drafts, self.new)
             if deployment_status.is_complete(deployment, status):
                 self.clean_up()

@@ -40,7 +40,7 @@ class ParameterSource(Protocol):
 
     @property
     def defined(self) -> DefinitionTracker:
-        """The tracker of custom kinds, whose objects may be parameters."""
+        """Lets admission wait for a paramKind that is a custom kind which this server has not loaded yet."""
 
     async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
         """Reads one object. Raises: NotFound."""
@@ -49,7 +49,7 @@ class ParameterSource(Protocol):
         """Reads the selected objects."""
 
     async def converted(self, objects: Sequence[ApiObject], form: Resource) -> Sequence[ApiObject]:
-        """Converts objects to the version of a form."""
+        """Converts objects to the API version of `form`."""
 
 
 class _ResourceMatcher:
