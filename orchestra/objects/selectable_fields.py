@@ -67,10 +67,9 @@ _ERROR_MESSAGES: Final = {
 def check_selectable(resource: Resource, selector: FieldSelector) -> None:
     """Raises BadRequest, in Kubernetes' wording, for the first field that the resource does not support.
 
-    `resource` is a kind in one API version. For a custom kind, its `selectable` has the selectableFields of
-    that version in the CRD.
+    For a custom resource, `resource.selectable` has the CRD's selectableFields for the requested API version.
     """
-    # The kind in its storage version. `kind.resource` is a name like "jobs.batch".
+    # The resource's kind, in its storage version. `kind.resource` is a name like "jobs.batch".
     kind = resource.stored
     fields: tuple[str, ...] | None
     if kind.is_built_in:

@@ -1,8 +1,8 @@
 """Forwards gRPC calls from a follower to the leading master, without decoding their messages.
 
-A master is a control-plane server. Only the leader has the node agents' sessions (one long stream from each
-node), so only it can serve logs, exec, metrics and the like. A forwarded call impersonates the original
-caller, whom the context variable CALLER holds.
+A master is a control-plane server. Only the leader serves the node agents' sessions (one long stream from
+each node, which a follower may relay), so only it can serve logs, exec, metrics and the like. A forwarded
+call impersonates the original caller, whom the context variable CALLER holds.
 
 The leader can consist of several processes. The one that has the sessions is called its control plane
 process, and its other processes also use this module, to forward calls to that one.
@@ -183,7 +183,7 @@ class Forwarding:
             await sibling.close()
 
     def _metadata(self) -> Metadata:
-        """Returns the metadata that impersonates the caller, whom the leader authorizes and audits again."""
+        """Returns the metadata that names this master as the forwarder, and impersonates the caller."""
         user = CALLER.get().user
         return ((FORWARDED_BY, self._name), *impersonation_metadata(user.name, user.groups))
 
@@ -199,8 +199,8 @@ class Forwarding:
         if leader is not None and leader.name == self._name:
             address = self.own_control_plane()
             if address:
-                # Forward to the control plane process. It gets no name, or it would be mistaken below for
-                # this process.
+                # Forward to this master's control plane process. The empty name bypasses the check of
+                # `leader.name` below.
                 leader = Leader(name="", address=address)
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")

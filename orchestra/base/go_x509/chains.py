@@ -18,8 +18,8 @@ from orchestra.base.go_x509.constraints import Untrusted, check_name, has_valid_
 from orchestra.base.go_x509.extensions import DNS
 from orchestra.base.go_x509.signatures import signature_problem
 
-# The most signature checks in one search for chains.
-_SIGNATURES_MAX: Final = 100
+# The limit for one search for chains.
+_SIGNATURE_CHECKS_MAX: Final = 100
 # The most comparisons of a name with a name constraint in one search for chains. Go allows this many for each
 # CA certificate; one total for the search bounds its running time.
 _COMPARISONS_MAX: Final = 250_000
@@ -47,7 +47,7 @@ def verify(
         chains: list[Chain] = [(leaf,)]
     else:
         chains = _ChainSearch(trusted, intermediates, now).complete((leaf,))
-    # This applies RFC 5280's rules for certificate policies.
+    # The policies are X.509 certificate policies. Source: RFC 5280.
     chains = list(filter(has_valid_policies, chains))
     if not chains:
         raise Untrusted("x509: no valid chains built: all candidate chains have invalid policies")
@@ -64,7 +64,7 @@ class _ChainSearch:
         self._trusted = trusted
         self._intermediates = intermediates
         self._now = now
-        self._signatures = 0
+        self._signature_checks = 0
         self._comparisons = 0
 
     def complete(self, chain: Chain) -> list[Chain]:
@@ -80,8 +80,8 @@ class _ChainSearch:
         for issuer, is_trusted in candidates:
             if any(_is_same_entity(issuer, each) for each in chain):
                 continue
-            self._signatures += 1
-            if self._signatures > _SIGNATURES_MAX:
+            self._signature_checks += 1
+            if self._signature_checks > _SIGNATURE_CHECKS_MAX:
                 failure = Untrusted(
                     "x509: signature check attempts limit reached while verifying certificate chain"
                 )

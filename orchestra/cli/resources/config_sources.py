@@ -36,7 +36,6 @@ class _CollectedValues:
 
     def add(self, key: str, value: bytes) -> None:
         """Adds a value. Raises: UsageError for an invalid key or a duplicate."""
-        # The checks in `names` return what is wrong with a name, or None if it is valid.
         problem = names.config_key(key)
         if problem is not None:
             raise UsageError(f'"{key}" is not a valid key name for a {self.kind_name}: {problem}')
@@ -76,7 +75,7 @@ def collect_values(
 
 
 def read_file(path: str) -> bytes:
-    """A file's bytes. Raises: UsageError if it cannot be read or is larger than an object may be."""
+    """A file's bytes. Raises: UsageError if it cannot be read or is too large for a ConfigMap or Secret."""
     try:
         with open(path, "rb") as file:
             data = file.read(BYTES_MAX + 1)

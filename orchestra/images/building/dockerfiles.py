@@ -93,8 +93,8 @@ class DockerfileBuild:
         self._folder = self._dockerfile.parent
         self._ignore = self._ignore_file()
         self._options = self._file_options()
-        # For a folder that has no Dockerfile, `orchestra push` makes the image itself and leaves out .env
-        # files. Users may rely on that, so warn them that a Dockerfile build can include those files.
+        # `orchestra push` leaves .env files out of the image if a folder has no Dockerfile. Users may expect
+        # the same with a Dockerfile, so warn them.
         env_files = sorted(
             name
             for name in os.listdir(self._folder)
@@ -108,7 +108,7 @@ class DockerfileBuild:
             )
 
     def _ignore_file(self) -> DockerIgnore | None:
-        """Reads the ignore file that the builder prefers, or else an ignore file of another builder."""
+        """Reads the ignore file, if any. docker prefers .dockerignore, and the others .containerignore."""
         kinds = [".dockerignore", ".containerignore"]
         if self._builder.name != "docker":
             kinds.reverse()
@@ -193,8 +193,7 @@ class DockerfileBuild:
         exit_code = await _run(save, lines.append, output=archive if builder.name == "docker" else None)
         if exit_code != 0:
             raise BuildError("\n".join([f"{builder.name} cannot save the image {tag}:", *lines[-20:]]))
-        # `read_archive` returns the archive's images with their names. If the first is an index,
-        # `image_for_node` selects the manifest for this platform.
+        # The archive may hold a multi-platform index, from which this selects the platform's manifest.
         image = (await read_archive(archive, self._workspace))[0].image.image_for_node(NodeTarget(platform))
         archive.unlink()
         return image

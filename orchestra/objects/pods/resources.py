@@ -1,4 +1,4 @@
-"""Computes a pod's total requests and limits, for the scheduler, the controllers and the pod's node.
+"""Computes a pod's total requests and limits, for the scheduler, the controllers and the node agent.
 
 An *amount* is a quantity as an integer: millicores for cpu, and whole units (such as bytes) for the rest.
 
@@ -45,7 +45,7 @@ def pod_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> d
 
 def containers_amounts(spec: core.PodSpec, section: RequestsOrLimits = "requests") -> dict[str, int]:
     """Returns for each resource the largest total of the containers that run at the same time."""
-    # The total of the sidecars started so far. The second loop adds the regular containers.
+    # The total of the long-running containers so far: first the sidecars, and then the regular containers.
     running: dict[str, int] = {}
     # The largest total during initialization, when one init container runs beside the earlier sidecars.
     init_peak: dict[str, int] = {}

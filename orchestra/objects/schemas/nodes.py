@@ -133,7 +133,7 @@ class SchemaNode:
         # None if it has no default. Copy it before adding it to an object.
         self.default: Any = None
         # The size of the default: the number of JSON values in it, plus one for every 32 characters of text.
-        # Copying or validating the default is charged to a work budget by this size.
+        # `defaulting.py` limits the total weight of the defaults that one object may receive.
         self.default_weight = 0
         # The name and node of each property that has a default, or has a descendant with one.
         self.properties_with_defaults: tuple[tuple[str, SchemaNode], ...] = ()
@@ -149,7 +149,7 @@ class SchemaNode:
         self.compiled_rules: dict[bool, tuple[CompiledValidationRule, ...]] | None = None
 
     def child(self, name: str) -> "SchemaNode | None":
-        """Returns the schema of a property or of a map's value, or None if there is none."""
+        """Returns the schema of the property `name`, or else that in `additionalProperties`, or None."""
         return self.properties.get(name) or self.map_values
 
 

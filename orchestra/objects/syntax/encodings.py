@@ -26,7 +26,7 @@ _ZERO_BYTE_PATTERNS = (
 )
 _LINE_END = re.compile("\r\n?")
 # Concatenated files (`cat a.yaml b.yaml`) can have a byte-order mark at the start of each original file.
-_MARK_AT_LINE = re.compile("^\ufeff+", re.MULTILINE)
+_BOM_AT_LINE_START = re.compile("^\ufeff+", re.MULTILINE)
 
 
 def decode_text(data: bytes) -> str:
@@ -50,7 +50,7 @@ def decode_text(data: bytes) -> str:
     text = text.removesuffix("\x1a")
     if "\r" in text:
         text = _LINE_END.sub("\n", text)
-    return _MARK_AT_LINE.sub("", text) if "\ufeff" in text else text
+    return _BOM_AT_LINE_START.sub("", text) if "\ufeff" in text else text
 
 
 def _detect_encoding(data: bytes) -> str:

@@ -35,19 +35,19 @@ class PolicyLoader:
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
         # Each pod by uid, with its primary IP address, which is None until it is known. Pods that ask for
-        # `hostNetwork` are not tracked. Orchestra may run other pods in the node's network namespace too, and
-        # their address here is "".
+        # `hostNetwork` are not tracked. The address is "" for any other pod that gets no network namespace of
+        # its own, for example on a node without a pod network.
         self._pods: dict[str, tuple[core.Pod, str | None]] = {}
         self._layout: NetworkLayout | None = None
         self._enforcer: Enforcer | None = None
-        self._is_loaded = asyncio.Event()
+        self._enforcer_created = asyncio.Event()
         # A session with a master begins with a *snapshot* of all objects, which may span several messages.
         # This collects its updates until it is complete, and is None otherwise.
         self._snapshot: list[wire.Order] | None = None
         # Whether a complete snapshot has been applied since the agent started.
         self._is_synced = False
         # Whether the policies that were saved on disk could not be read. See `enforce` for the consequence.
-        self._is_lost = False
+        self._was_disk_copy_unreadable = False
 
     @property
     def error(self) -> str:
@@ -60,13 +60,13 @@ class PolicyLoader:
         `stored` is the saved policies, or None if they could not be read. `inherited` names the nftables
         tables that are still in the kernel.
         """
-        self._is_lost = stored is None
+        self._was_disk_copy_unreadable = stored is None
         if stored or inherited:
             (await self._load(inherited)).restore(stored or b"")
 
     async def run(self) -> None:
         """Runs the Enforcer, until it is cancelled."""
-        await self._is_loaded.wait()
+        await self._enforcer_created.wait()
         if self._enforcer is not None:
             await self._enforcer.run()
 
@@ -138,11 +138,14 @@ class PolicyLoader:
     async def enforce(self, uid: str, *, was_selected: bool) -> None:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.
 
-        `was_selected` means that a policy selected the pod before the agent's restart. If none selects it
-        now, that policy may be missing from the copy on disk. In that case, or if the copy was unreadable,
-        this raises until a master has sent all policies again, so that the pod does not start unprotected.
+        `was_selected` means that a policy selected the pod before the agent's restart.
+
+        So that the pod does not start unprotected, this raises until a master has sent all policies again, if
+        the copy on disk was unreadable or seems incomplete: `was_selected`, but no policy selects it now.
         """
-        if not self._is_synced and (self._is_lost or (was_selected and not self.selects(uid))):
+        if not self._is_synced and (
+            self._was_disk_copy_unreadable or (was_selected and not self.selects(uid))
+        ):
             raise OSError("the pod waits for a master, because the node has lost its network policies")
         if self._enforcer is not None:
             await self._enforcer.enforce(uid)
@@ -153,7 +156,7 @@ class PolicyLoader:
         enforcer = self._enforcer = Enforcer(inherited, self.save, self.record, self.changed)
         self._set_all()
         await enforcer.use(self._layout)
-        self._is_loaded.set()
+        self._enforcer_created.set()
         return enforcer
 
     def _set_all(self) -> None:

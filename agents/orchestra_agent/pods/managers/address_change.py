@@ -58,9 +58,9 @@ def depends_on_former_address(
 ) -> bool | None:
     """Whether a running container on the node's network depends on one of the node's former addresses.
 
-    `ports` are the container's declared ports. In each, `host_port` is the port number on which the container
-    listens, and `host` is its hostIP or "". `sockets` are all listening sockets of the node. Returns None if
-    the container does not listen yet.
+    `ports` are the container's declared ports. In each, `host_port` is the node's port on which the container
+    really listens: the manifest's hostPort, or else one that the node has chosen. `host` is the hostIP or "".
+    `sockets` are all listening sockets of the node. Returns None if the container does not listen yet.
     """
     if any(entry.valueFrom.fieldRef.fieldPath in _ADDRESS_FIELDS for entry in container.env):
         return True
@@ -179,12 +179,12 @@ class AddressChangeHandler:
             await self._registry.tell(worker, events.RestartRequested(container, run=number))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_RESTART_TIMEOUT_S):
-                while any(not _has_restarted(run, worker) for run, worker in waiting.items()):
+                while any(not _is_wait_over(run, worker) for run, worker in waiting.items()):
                     self._status_changed.clear()
                     await self._status_changed.wait()
 
 
-def _has_restarted(run: Run, worker: PodWorker) -> bool:
+def _is_wait_over(run: Run, worker: PodWorker) -> bool:
     """Whether a later run of the container is ready, or none is going to start soon."""
     _, name, number = run
     container_state = worker.state.container(name)

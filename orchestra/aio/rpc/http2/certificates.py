@@ -151,7 +151,7 @@ def load_certificate(context: ssl.SSLContext, tls: Tls) -> None:
     # The standard library can load them only from a file.
     with _as_file(tls.certificate + b"\n" + tls.key) as path:
         try:
-            # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
+            # With the default `password=None`, OpenSSL would prompt on the terminal for an encrypted key.
             context.load_cert_chain(path, password="")
         except ssl.SSLError as error:
             raise UsageError(

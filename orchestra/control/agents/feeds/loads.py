@@ -41,8 +41,8 @@ class LoadFeed:
         self._following: dict[str, AgentSession] = {}
         # The task that queries these sessions periodically.
         self._query_task: asyncio.Task[None] | None = None
-        # Passes reports on to PodLoads. If one pod's load has risen sharply, it first gets new measurements
-        # of that autoscaler's other pods, because their load may have dropped by the same amount.
+        # Passes reports on to PodLoads. If one pod's load has risen sharply, it first measures that
+        # autoscaler's other pods again. Traffic that has moved away from them would otherwise count twice.
         self._resampler = LoadResampler(loads, sessions)
         # PodLoads calls this with a node's name when the set of followed pods on that node changes.
         loads.on_followed = self._changed
@@ -66,7 +66,7 @@ class LoadFeed:
             task.cancel()
 
     def record_report(self, node: str, report: agent.LoadReport) -> None:
-        """Handles a report from a node's agent."""
+        """Handles a LoadReport from an agent. Those of 0.4.0 send none, so `_poll` builds their reports."""
         self._resampler.record_report(node, report)
 
     def _changed(self, node: str) -> None:

@@ -11,8 +11,8 @@ The model produces *updates* for agents. An update adds or removes one policy, g
 
 A pod that is new on its node, or has new labels, is *held* until a pass has queued the policies for it.
 Informers of different kinds are not synchronized, so a pod may be seen before a policy that was stored
-earlier. So the pass first waits until the informer of policies has reached the pod's revision. In a cluster
-without policies, a pod is held only if that informer has not reached its revision yet.
+earlier. The pass therefore first waits until the informer of policies has reached the pod's revision. In a
+cluster without policies, a pod is held only if that informer has not reached its revision yet.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 log = get_logger("agents")
 
 # The interval between *sweeps*. A sweep removes from each node the policies that have selected no pod there
-# since the previous sweep.
+# since the previous sweep. They are not removed at once because a force-deleted pod may still be running.
 SWEEP_SECONDS: Final = 15.0
 # A policy whose serialized spec is larger than this is compiled in a thread.
 _INLINE_COMPILE_BYTES_MAX: Final = 8192
@@ -50,7 +50,7 @@ _INLINE_COMPILE_BYTES_MAX: Final = 8192
 class PolicyFeed:
     """Collects the informers' changes, and applies them in a task that runs only while there is work.
 
-    `release` is called to send a pod that was held back to its node.
+    The callback `release` sends a held pod to its node once the pod's policies have been queued.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class PolicyFeed:
         # One event for each call of wait_until_applied() that is waiting.
         self._waiting: list[asyncio.Event] = []
         # Whether the model is new, so that the next pass has to add all existing pods.
-        self._lacks_pods = False
+        self._must_add_all_pods = False
         # Whether the next pass has to remove the policies that nodes no longer need.
         self._is_sweep_due = False
         # The held pods, by uid. The value is what the node is shown meanwhile: the pod as it was before its
@@ -192,7 +192,7 @@ class PolicyFeed:
         from orchestra.objects.traffic.node_needs import NodePolicyTracker
 
         self._model = NodePolicyTracker(self._send)
-        self._lacks_pods = True
+        self._must_add_all_pods = True
         self._changed_policies = dict.fromkeys(map(key_of, self._policies.list()))
         self._changed_namespaces = dict.fromkeys(each.metadata.name for each in self._namespaces.list())
         self._changed_nodes = dict.fromkeys(each.metadata.name for each in self._nodes.list())
@@ -233,7 +233,7 @@ class PolicyFeed:
             self._model = None
 
     def _has_changes(self) -> bool:
-        return self._lacks_pods or any(
+        return self._must_add_all_pods or any(
             (self._changed_pods, self._changed_policies, self._changed_namespaces, self._changed_nodes)
         )
 
@@ -255,7 +255,7 @@ class PolicyFeed:
                 await yield_if_due()
 
     def _release_held(self, pod: core.Pod, newest: core.Pod) -> None:
-        """Releases a pod whose policies have been sent.
+        """Releases a pod whose policies have been queued.
 
         `pod` is the state for which they were computed. If `newest` has other labels, it may need other
         policies, so it stays held until the next pass. A node that has not seen the pod yet then gets `pod`.
@@ -289,8 +289,8 @@ class PolicyFeed:
             await self._run_steps(model.set_node(name, self._nodes.get("", name)))
         for key, pod in pods.items():
             await self._run_steps(model.set_pod(key, pod))
-        if self._lacks_pods:
-            self._lacks_pods = False
+        if self._must_add_all_pods:
+            self._must_add_all_pods = False
             async for each in self._pods.iterate():
                 await self._run_steps(model.set_pod(key_of(each), each))
         # Removals come last, so that a pod is not left without the policy that replaces another.
@@ -311,7 +311,7 @@ class PolicyFeed:
     def _send(self, nodes: Collection[str], update: "PolicyUpdate") -> None:
         """Queues an update at the front of the nodes' outboxes, so that it arrives before any queued pod."""
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:
-            # An `Order` adds or removes one object on an agent: here a policy, group or member (`piece`).
+            # An `Order` adds or removes one object on an agent. `piece` is the policy, group or member.
             sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:

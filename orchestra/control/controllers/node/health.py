@@ -45,7 +45,7 @@ class NodeHealth:
         self._started_ns = context.clock.monotonic_ns()
         # The time from which the eviction intervals of the current disruption are counted.
         self._disrupted_since_ns = 0
-        # The lost nodes, and the deadlines by which other nodes' agents have to connect (`expect_by`).
+        # The lost nodes, and for nodes that are not lost yet, the deadline by which the agent has to connect.
         self._lost = LostNodes()
         # When each Node object appeared. The agent of a new node gets the startup grace too.
         self._added_ns: dict[str, int] = {}
@@ -99,12 +99,13 @@ class NodeHealth:
 
     def evict_not_before_ns(self, name: str) -> int:
         """Returns the time until which a current or recent disruption delays evicting a node's pods, or 0."""
-        spared_ns = self._no_eviction_until_ns.get(name, 0)
+        earliest_ns = self._no_eviction_until_ns.get(name, 0)
         if self.disruption is Disruption.NONE:
-            return spared_ns
-        # The Nth node to be lost is due N intervals after `_disrupted_since_ns`. None means it is not lost.
+            return earliest_ns
+        # The Nth node to be lost is due N intervals after `_disrupted_since_ns`. A node that is not lost has
+        # no such time.
         eviction_ns = self._lost.eviction_at_ns(name, self._disrupted_since_ns, self._interval_ns) or 0
-        return max(eviction_ns, spared_ns)
+        return max(eviction_ns, earliest_ns)
 
     def update_disruption(self, now_ns: int) -> list[str]:
         """Recomputes `disruption`. If its value changes, returns the lost nodes, which need a reconcile."""

@@ -135,7 +135,7 @@ class Forker(Serializable):
         self._counter = (self._counter + 1) % (1 << process_tags.COUNTER_BITS)
         return (self._node_tag << process_tags.COUNTER_BITS) | self._counter
 
-    def _check_descriptors(self) -> None:
+    def _check_free_descriptors(self) -> None:
         """Refuses a start when few file descriptors are left, because reaping and killing need some.
 
         The kernel allocates the lowest free number, which shows how many are in use. Raises: OSError.
@@ -151,14 +151,14 @@ class Forker(Serializable):
     def open_sandbox(self, request: OpenRequest) -> Sandbox:
         """Creates a pod's cgroup, tmpfs volumes and namespaces. Raises: OSError."""
         sandbox = Sandbox(request["pod"])
-        # "leased" is set for a pod that must never run twice, such as a StatefulSet's. The spawner kills it
-        # if the node loses contact with the control plane for too long, before another node replaces it.
+        # "leased" marks a pod that must never run twice, such as a StatefulSet's. The spawner kills it if the
+        # node is cut off from the control plane for too long, so that another node can safely replace it.
         sandbox.leased = request["leased"]
         self.cgroups.make(sandbox.pod, request["limits"])
         if self.node_rootfs is None:
             return sandbox
         try:
-            self._check_descriptors()
+            self._check_free_descriptors()
             for path, size in request["tmpfs"]:
                 options = f"mode=0777,size={size}" if size else "mode=0777"
                 syscalls.mount("orchestra", path, "tmpfs", syscalls.MS_NOSUID | syscalls.MS_NODEV, options)
@@ -166,10 +166,11 @@ class Forker(Serializable):
             name = str(self.next_tag())
             # The files are those that the agent generates for the pod, such as /etc/hosts.
             sandbox.rootfs = PodRootfs.make(self.node_rootfs, name, request["files"])
-            # `host_pids` and `host_ipc` are the pod's hostPID and hostIPC.
+            # These are the pod's hostPID and hostIPC, and whether it gets a network namespace of its own.
             sandbox.host_pids = request["host_pids"]
             sandbox.rootfs.host_ipc = request["host_ipc"]
             sandbox.rootfs.own_network = request["own_network"]
+            # "user_ids" is set for `hostUsers: false`. It is the path of the file that records the pod's ids.
             if request["user_ids"]:
                 sandbox.users = UserNamespace.make(sandbox.pod, request["user_ids"])
                 sandbox.users.chown_tree(sandbox.rootfs.path)
@@ -224,7 +225,7 @@ class Forker(Serializable):
         `target` is a container whose PID namespace it joins (`orchestra debug --target`). Raises: OSError.
         """
         self.unstarted.discard(sandbox.pod)
-        self._check_descriptors()
+        self._check_free_descriptors()
         group = cgroups.group_of(config["container"])
         log = RotatingLogFile(config["log"], config["log_bytes_max"], config["log_files_max"])
         is_image = self.node_rootfs is not None and config["base"] == "image"
@@ -315,14 +316,14 @@ class Forker(Serializable):
         group = cgroups.group_of(config["container"])
         rules = device_rules.rules_of(security["devices"], config["mounts"])
         # In cgroup v1, containers that run images may share one `devices` cgroup, which saves creating one
-        # for each. A container gets its own if it could change the shared one (CAP_SYS_ADMIN), or if its
-        # Kubernetes namespace enforces Pod Security.
+        # for each. A container gets its own if it could change the shared one (CAP_SYS_ADMIN), or if a Pod
+        # Security level is enforced on its pod.
         may_share = config["base"] == "image" and cgroup_view.may_share_groups(security)
         if not self.cgroups.deny_devices(group, rules, may_share=may_share):
             # No cgroup enforces the rules, so keep the container from creating device files.
             security["capabilities"] &= ~_CAP_MKNOD
-            # Its image or its volumes may already contain some. Mount those with nodev, unless the spawner is
-            # root only in a user namespace.
+            # Its image or its volumes may already contain some. If the spawner is root on the host, mount the
+            # image and the volumes with nodev.
             config["no_devices_in_volumes"] = syscalls.is_host_root()
 
     def _start_preforked(
@@ -387,8 +388,8 @@ class Forker(Serializable):
             if not self.unstarted:
                 self.spare_namespaces.make()
             if self._can_prefork(node):
-                # After a fork, the first write to each memory page is slow (copy-on-write). With `has_time`,
-                # the pages are copied right away, so that they do not slow down a later start.
+                # After a fork, the first write to each memory page is slow (copy-on-write). If no container
+                # is about to start (`has_time`), the pages are copied now, so that a later start is faster.
                 self.preforked.fork(self.pid_namespaces, node, has_time=not self.unstarted)
             else:
                 # Starts only the pause process for the next container.
@@ -406,7 +407,7 @@ class Forker(Serializable):
         self.spare_namespaces.close()
         self.guard.end()
         if self.node_rootfs is not None:
-            # Preforking has made the spawner's directory a shared mount (MS_SHARED). This undoes that.
+            # Preforking has made the mount that holds the pods' files shared (MS_SHARED). This undoes that.
             self.node_rootfs.stop_sharing()
 
     # -- commands in containers ------------------------------------------------------------------
@@ -415,7 +416,7 @@ class Forker(Serializable):
         self, sandbox: Sandbox, container: SpawnedProcess, request: ReceivedExecute
     ) -> SpawnedProcess:
         """Starts a command in a running container. Raises: OSError."""
-        self._check_descriptors()
+        self._check_free_descriptors()
         config: ProcessConfig = {
             **defaults.blank_config(),
             "id": request["id"],

@@ -2,8 +2,8 @@
 
 The pod's user namespace has to own the container's PID namespace, or root in the container could neither
 mount /proc nor join that PID namespace. So PID 1 is forked inside the user namespace, where it is not root on
-the host. A second process joins its PID namespace but stays root on the host, builds the container's root
-file system in a new mount namespace, and exits. PID 1 then joins that mount namespace with setns(2).
+the host. A *builder* process joins its PID namespace, builds the container's root file system in a new mount
+namespace while it is still root on the host, and exits. PID 1 then joins that mount namespace with setns(2).
 
 This runs in the spawner, the process that starts all containers of a node. A `ProcessConfig` is a dict that
 describes the process to start.
@@ -38,14 +38,14 @@ def start(
     streams: tuple[int, int, int],
     run: Callable[[ProcessConfig, int, UserNamespace | None], None],
 ) -> int:
-    """Starts PID 1 and the second process, and returns the host's pid of PID 1. Raises: OSError.
+    """Starts PID 1 and the builder, and returns the host's pid of PID 1. Raises: OSError.
 
     `streams` has the file descriptors of stdin, stdout and stderr, or -1 for none.
     `run(config, mount_namespace, users)` is called in a forked process, and never returns. It joins the mount
     namespace, enters the user namespace `users` unless that is None, and executes the container's program.
     """
-    # The second process sends its mount namespace on `building`, and PID 1 receives it on `waiting`.
-    waiting, building = socket.socketpair()
+    # The builder sends its mount namespace to PID 1 through this pair.
+    pid_1_socket, builder_socket = socket.socketpair()
     # The files, such as cgroup.procs, to which the child of the last `fork()` must write to join its cgroups.
     cgroup_files: list[str] = []
 
@@ -61,15 +61,15 @@ def start(
         users.enter(config, streams=tuple(fd for fd in streams if fd >= 0))
 
     def become_program() -> None:
-        building.close()
-        # This is a file descriptor, or -1 if the second process has failed.
-        mount_namespace = user_namespaces.receive_mount_namespace(waiting)
+        builder_socket.close()
+        # This is a file descriptor, or -1 if the builder has failed.
+        mount_namespace = user_namespaces.receive_mount_namespace(pid_1_socket)
         if mount_namespace >= 0:
             # PID 1 has inherited its cgroups and its user namespace, so it has neither to join.
             run({**config, "cgroup_files": []}, mount_namespace, None)
         os._exit(child.EXIT_NOT_STARTED)
 
-    with waiting, building:
+    with pid_1_socket, builder_socket:
         # `fork_pid_1` uses `fork` to create a short-lived helper process. The helper calls `enter`, creates
         # the PID namespace, forks PID 1, and exits. PID 1 calls `become_program`.
         pid_1 = user_namespaces.fork_pid_1(fork, enter, become_program)
@@ -82,11 +82,11 @@ def start(
                     builder_config: ProcessConfig = {
                         **config,
                         "cgroup_files": cgroup_files,
-                        # The second process must not create a terminal in the container's /dev/pts.
+                        # The builder must not create a terminal in the container's /dev/pts.
                         "own_terminal": False,
                         # With this socket, `run` does not execute the program. It builds the root file
                         # system, enters `users`, sends its mount namespace to PID 1, and exits.
-                        "hand_over_fd": building.fileno(),
+                        "hand_over_fd": builder_socket.fileno(),
                     }
                     run(builder_config, _NO_MOUNT_NAMESPACE, users)
         except OSError:

@@ -37,13 +37,13 @@ from orchestra_agent.runtime.spawner.linux.syscalls import MS_NODEV, MS_NOSUID, 
 # The most entries that a mirrored directory may have, because each of them takes a mount.
 _ENTRIES_MAX = 2048
 # The files in /proc that a volume may cover, as lxcfs does. Source: runc's checkProcMount.
-_IN_PROC = (
+_COVERABLE_PROC_FILES = (
     "cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime",
     "sys/crypto/fips_enabled", "sys/kernel/ns_last_pid",
 )  # fmt: skip
-# The container already has default mounts at these paths. Such a mount is unmounted before a volume takes its
-# path, so that /proc/mounts does not list both.
-_REPLACED = ("/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/sys", "/sys/fs/cgroup")
+# A container's default mount at one of these paths is unmounted before a volume takes that path, so that
+# /proc/mounts does not list both.
+_DEFAULT_MOUNTS = ("/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/sys", "/sys/fs/cgroup")
 # Values of MountSpec.kind.
 _WRITTEN_BY_AGENT = ("files", "secrets", "token")
 _IN_MEMORY = ("memory", "secrets", "token")
@@ -105,7 +105,7 @@ def mount_all(sources: Sequence[tuple[int, MountSpec]]) -> None:
         if path := _prepare_mount_point(mount, stat.S_ISDIR(os.fstat(fd).st_mode), mounted_so_far):
             if (
                 mount.in_image
-                and path in _REPLACED
+                and path in _DEFAULT_MOUNTS
                 and not any(each.contains(path) for each in mounted_so_far)
             ):
                 # There may be no mount to replace, for example on a node without cgroups.
@@ -142,7 +142,7 @@ def _prepare_mount_point(
     mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]
 ) -> str:
     """Finds or creates a mount point. Returns its path without symlinks, or "" to skip the mount."""
-    if link := _handle_mount_at_key(mount, is_directory, mounted_so_far):
+    if link := _handle_mount_at_config_key(mount, is_directory, mounted_so_far):
         return link
     # This follows symlinks within the container's root.
     path = os.path.realpath(mount.target)
@@ -189,7 +189,7 @@ def _prepare_mount_point(
     return path
 
 
-def _handle_mount_at_key(
+def _handle_mount_at_config_key(
     mount: MountSpec, is_directory: bool, mounted_so_far: Sequence[_MountedVolume]
 ) -> str:
     """Handles a mount whose target is at or below a key's file in a ConfigMap or Secret volume.
@@ -230,9 +230,10 @@ def _check_target(path: str, mount: MountSpec) -> None:
     After the volumes are mounted, the topmost mount at `/` is unmounted, to remove the old root that
     pivot_root has left there. A volume at `/` would be unmounted instead, and the node's files would stay.
 
-    A volume in /proc could fake the /proc/self/fd links through which later volumes are mounted.
+    A volume in /proc could fake the /proc/self/fd links through which later volumes are mounted. A container
+    with an image may still mount the node's real /proc there, as a hostPath.
     """
-    is_in_proc = f"{path}/".startswith("/proc/") and path.removeprefix("/proc/") not in _IN_PROC
+    is_in_proc = f"{path}/".startswith("/proc/") and path.removeprefix("/proc/") not in _COVERABLE_PROC_FILES
     is_host_path_of_proc = mount.in_image and mount.kind == "node" and mount.source == path == "/proc"
     if path == "/" or (is_in_proc and not is_host_path_of_proc):
         raise PermissionError(errno.EPERM, f"a volume cannot be mounted at {path}: change its mountPath")

@@ -30,7 +30,7 @@ _UNCOPIED_ANNOTATIONS = frozenset(
         REVISION_HISTORY,
         DESIRED_REPLICAS,
         MAX_REPLICAS,
-        # When Orchestra scales an idle Deployment to zero, it saves the former replica count here.
+        # The former replica count of an idle Deployment that Orchestra has scaled to zero.
         ASLEEP,
         "deprecated.deployment.rollback.to",
     )
@@ -39,7 +39,7 @@ _REVISION_HISTORY_LENGTH_MAX = 2000
 # Kubernetes parses a revision as an int64.
 _REVISION_DIGITS_MAX = 19
 # As in Kubernetes, this value of revisionHistoryLimit means that there is no limit.
-_LIMIT_NONE = 2**31 - 1
+_UNLIMITED_HISTORY = 2**31 - 1
 
 # Without vowels and look-alikes, so that hashes form no words.
 _ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
@@ -163,7 +163,7 @@ def replica_sets_to_delete(
     if not deployment.spec.HasField("revisionHistoryLimit"):
         return []
     limit = deployment.spec.revisionHistoryLimit
-    if limit >= _LIMIT_NONE:
+    if limit >= _UNLIMITED_HISTORY:
         return []
     alive = [
         replica_set for replica_set in old_sets if not replica_set.metadata.HasField("deletionTimestamp")

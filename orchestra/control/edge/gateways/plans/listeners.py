@@ -41,7 +41,7 @@ _NO_CONFLICT: Final = ConditionValue(False, "NoConflicts", "The listener is dist
 class Listener:
     """A validated listener.
 
-    `==` compares only the fields that affect the attached routes, which are recomputed when those change.
+    `==` ignores conditions and certificates, because it decides whether the attached routes are recomputed.
     """
 
     name: str
@@ -52,7 +52,7 @@ class Listener:
     kinds: tuple[str, ...] = ()
     # The namespaces whose routes may attach: "Same", "All", or a label selector. NOTHING matches none.
     namespaces: str | Selector = NOTHING
-    # The names of the proxies' listening ports that serve its routes, such as "nodes/443".
+    # The names of the proxies' ports that serve its routes. "nodes/443" is port 443 on the nodes' addresses.
     fronts: tuple[str, ...] = ()
     # Its conditions Accepted, Conflicted and ResolvedRefs. The defaults are those of a valid listener.
     accepted: ConditionValue = field(default=_ACCEPTED, compare=False)
