@@ -17,7 +17,8 @@ _TERMINAL_CHECKS_SECONDS = (0, 0.1, 1, 5)
 def listen_for_hangups() -> asyncio.Event:
     """Returns an event that each SIGHUP sets.
 
-    The SIGHUP of a closed terminal still ends the process, unless SIGHUP was ignored before, as under nohup.
+    The SIGHUP of a closed terminal still ends the process, unless the process was ignoring SIGHUP at the time
+    of this call, as it does under nohup.
     """
     loop = asyncio.get_running_loop()
     reload_requested = asyncio.Event()

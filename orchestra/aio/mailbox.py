@@ -26,7 +26,7 @@ class Mailbox(Generic[T]):
             raise ValueError(f"a mailbox holds at least one item, not {bound}")
         self._bound = bound
         self._items: deque[T] = deque()
-        # One future for each task that waits for an item, and for each task that waits for room.
+        # One future for each task that waits for an item, and for each that waits while the mailbox is full.
         self._readers: deque[asyncio.Future[None]] = deque()
         self._writers: deque[asyncio.Future[None]] = deque()
         self._closed = False
@@ -53,7 +53,7 @@ class Mailbox(Generic[T]):
         return True
 
     async def put(self, item: T) -> None:
-        """Adds the item, waiting for room.
+        """Adds the item. Waits while the mailbox is full.
 
         Raises: MailboxClosed.
         """

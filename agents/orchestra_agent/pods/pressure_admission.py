@@ -30,7 +30,8 @@ def pressure_failure(pod: core.Pod, conditions: Collection[str]) -> tuple[str, s
         is_tolerated = any(map(_tolerates_memory_pressure, pod.spec.tolerations))
         if is_tolerated or qos_class(pod.spec) != "BestEffort":
             return None
-    # As in the kubelet, the reason is "Evicted" although the pod never ran. REJECTED is "Pod was rejected: ".
+    # As in the kubelet, the reason is "Evicted" although the pod never ran. The message begins with
+    # "Pod was rejected: ".
     return EVICTED, f"{REJECTED}The node had condition: [{' '.join(sorted(conditions))}]. "
 
 

@@ -1,8 +1,8 @@
-"""Encodes the responses of etcd's KV and Watch services directly in protobuf's wire format.
+"""Encodes KV and Watch responses for Orchestra's etcd-compatible API, directly in protobuf's wire format.
 
 An encoded protobuf message is the concatenation of its encoded fields. So an event or a key-value pair is
 encoded once, cached, and reused in all responses that contain it. Callers prepend the response's `header`
-field, which `header.py` encodes. A cache that exceeds its size is emptied completely.
+field, which `header.py` encodes. A cache that exceeds its size limit is emptied completely.
 
 The imported `kv_message`, `fill_range` and `fill_txn` copy the store's results into ordinary protobuf
 messages, which are then serialized in the usual way.
@@ -88,6 +88,7 @@ class EventEncoder:
         """Encodes a batch of events in chunks of about RESPONSE_BYTES.
 
         The events of one revision stay in one chunk, unless `within_revision` allows a split between them.
+        That is for a watch whose client accepts fragmented responses.
         """
         if len(events) == 1:
             # `is_last` is passed by position, since a keyword argument is slower and this is a hot path.

@@ -79,6 +79,7 @@ def containers_of(obj: ApiObject, pattern: str) -> list[core.Container]:
 async def find_targets(session: Session, arguments: Sequence[str]) -> FoundObjects:
     """Gets the objects that the arguments or the flags name: from the server, or with --local from files."""
     options = session.options
+    # `find` reads the objects' types and names from the session.
     session.arguments = list(arguments)
     if not options.local:
         return await find(session)
@@ -93,6 +94,7 @@ async def find_targets(session: Session, arguments: Sequence[str]) -> FoundObjec
     selector = parse_label_selector(options.selector)
     if loaded.problems:
         raise Reported(loaded.problems)
+    # From here on, --local behaves like --dry-run=client, which sends no patches.
     options.dry_run = "client"
     return FoundObjects([obj for obj in loaded.objects if selector.matches(obj.metadata.labels)])
 

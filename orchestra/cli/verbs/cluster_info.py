@@ -31,7 +31,7 @@ def _format_bytes(size: int) -> str:
 
 
 def _failed_actor_lines(status: api.ClusterStatusResponse) -> list[str]:
-    """Returns a line for each actor (a supervised task in the master) that has failed or was restarted."""
+    """Returns a line for each failed or restarted actor (supervised task) in the master that answered."""
     lines = []
     for actor in status.actors:
         if not actor.running or actor.restarts:
@@ -51,7 +51,8 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
         # A new master is added to the Raft group before its process is first started.
         if not member.started:
             lines.append(f"{title} has not been started yet")
-        # `reason` is a code for the member's problem, and `problem` a sentence about it.
+        # `reason` is a code for the member's problem, and `problem` a sentence about it. UNREACHABLE, the
+        # code of a member that does not answer, is left to the next branch.
         elif member.reason and member.reason != UNREACHABLE:
             lines.append(f"{title} at {address} has a problem: {member.problem}")
         # `active` is whether the leader has recently heard from the member. If no leader can be reached, it
@@ -71,10 +72,11 @@ def master_lines(members: Sequence[api.ClusterMember]) -> list[str]:
 
 
 async def _list_masters(session: Session) -> Sequence[api.ClusterMember]:
-    """Returns the masters if there are several. Masters that use an external etcd have no Raft group."""
+    """Returns the masters if there are several, and otherwise nothing."""
     try:
         members = (await fetch_members_with_health(session)).members
     except NotSupported:
+        # The masters keep their data in an external etcd, so they have no Raft group.
         return ()
     return sorted_members(members) if len(members) > 1 else ()
 

@@ -26,6 +26,7 @@ def _job_spec_from_flags(session: Session, name: str, restart_policy: str) -> ba
         raise UsageError("nothing to run: give a command after --, or --image")
     spec = batch.JobSpec()
     spec.template.spec.restartPolicy = restart_policy
+    # The container is named after the job. Unlike a job's name, a container's cannot contain dots.
     spec.template.spec.containers.append(
         generated.container(name.replace(".", "-"), image=image, command=command)
     )

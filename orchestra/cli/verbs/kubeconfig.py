@@ -1,9 +1,9 @@
 """Implements `orchestra config kubeconfig`, which writes a kubeconfig for kubectl, helm and k9s.
 
 The kubeconfig gets three "entries" (a cluster, a user and a context) for the cluster that the command line is
-configured for. `cli/kubeconfig` builds and merges them. A cluster with several masters (control plane
-servers) and no load balancer or virtual IP needs a "forwarder": a local process that passes kubectl's
-connections to a ready master.
+configured for. The package `orchestra.cli.kubeconfig` builds and merges them. A cluster with several masters
+(control plane servers) and no load balancer or virtual IP needs a "forwarder": a local process that passes
+kubectl's connections to a ready master.
 
 A `Session` is one run of a command, with its flags (`options`), its API client and its output.
 """
@@ -32,6 +32,7 @@ async def write_kubeconfig(session: Session) -> int:
     if credentials.as_user or credentials.as_groups:
         raise UsageError("a kubeconfig has your own credentials: give --as to kubectl")
     masters = await reachable_master_addresses(session)
+    # `settings.server` may be a comma-separated list of masters.
     first_server = settings.server.partition(",")[0]
     # This is a context of Orchestra's own configuration file, not of a kubeconfig.
     context_name, context = _context_in_use(session)

@@ -93,8 +93,8 @@ class ImageCalls:
                 # A retry is safe only if the request was not sent, or certainly had no effect (`not_done`).
                 if error.sent and not failed.not_done:
                     raise failed from None
-                # Try the next master, unless the time has run out. If the request has reached a master
-                # (`answered`), the retries go on for longer, since the cluster may be electing a leader.
+                # Try the next master, unless the time has run out. `answered` tells that a master could be
+                # reached. The retries then go on for longer, since the cluster may be electing a leader.
                 self._connection.fail_over(endpoint)
                 if not await attempts.wait_for_retry(answered=error.sent):
                     raise failed from None

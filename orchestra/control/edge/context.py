@@ -29,7 +29,7 @@ from orchestra.store.informer import Informer
 
 P = ParamSpec("P")
 
-# Limits one `take_changes` call to about this many rules and pieces, so it blocks only for some milliseconds.
+# Limits the pieces plus their rules in one `take_changes` call, so that it blocks only for some milliseconds.
 _WORK_PER_STEP: Final = 1000
 
 
@@ -83,15 +83,15 @@ class Edge:
         self._sent_hosts_and_fronts: dict[Hashable, bytes] = {}
         self.table = RouteTable(self._table_changed, self.rejections_changed)
         nodes = context.informers.of(NODE)
-        # Selects the nodes that run the proxy (`selected_nodes`), and tracks what their proxies report.
+        # Decides which nodes run the proxy (`selected_nodes`), and tracks what their proxies report.
         self.proxies = Proxies(
             nodes, feed, self._selection_changed, self.front_status_changed, self.rejections_changed
         )
         self.secrets = TlsSecrets(context.informers.of(SECRET))
         # Writes the Services through which clients reach the fronts.
         self.front_services = FrontServices(context, self.proxies)
-        # The code that tells users why a route does not work reads the next two attributes. The controllers
-        # replace their initial values.
+        # The next two attributes are for `insight/route_checks`, which tells users why a route does not work.
+        # The controllers of Ingresses and Gateways replace their initial values.
         # Returns (reason, message) for each problem of an Ingress, given its namespace and name.
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
         # The informers of the Gateway API's objects, by the name of their kind.
@@ -100,7 +100,7 @@ class Edge:
         feed.pieces_for = lambda node: self._snapshot() if node in self.proxies.selected_nodes else {}
 
     async def wait_flushed(self) -> None:
-        """Waits until all changes of the table are merged and queued for the nodes."""
+        """Waits until all changes of the table have been queued in the outboxes of the nodes."""
         await self._is_flushed.wait()
 
     async def wait_initial_sync(self) -> None:

@@ -6,7 +6,7 @@ children, which serve the API or run the controllers, read and write the store t
 A link runs over a socket pair that only its two processes hold, so it needs no credentials and can carry
 pickled values. All messages of one event loop iteration are sent as one frame, with one pickle and one system
 call. A frame is an 8-byte length, followed by the pickled pair (trailer, list of messages). The trailer is an
-optional value that accompanies every frame, such as the store's current revision.
+optional value, such as the store's current revision, which the receiver handles after the frame's messages.
 
 Each side has a "service", the object whose methods the peer may call. Callers give the method's name as a
 string, so search for that string when you rename a method.
@@ -117,14 +117,14 @@ class ProcessLink(asyncio.Protocol):
     """One side of a link. It calls the peer's service, and serves the peer's calls with `service`.
 
     A service has plain functions for `notify`, coroutines for `call`, and async generators for `open_stream`.
-    An OrchestraError or OSError keeps its class on the way to the caller. Once the link is lost, every call
-    raises StoreUnavailable.
+    An OrchestraError or OSError keeps its class on the way to the caller. Once the socket is closed, the
+    event `lost` is set, calls and streams raise StoreUnavailable, and notifications are dropped.
     """
 
     def __init__(self, service: object = None) -> None:
         self.service = service
-        # The owner of the link may replace these two. `make_trailer` returns the trailer of a frame that is
-        # being sent. `on_trailer` gets a received frame's trailer, unless that is None, after its messages.
+        # The link's user may replace these two. `make_trailer` returns the trailer of a frame that is being
+        # sent. `on_trailer` gets a received frame's trailer, unless that is None, after its messages.
         self.make_trailer: Callable[[], Any] = lambda: None
         self.on_trailer: Callable[[Any], None] = lambda trailer: None
         self.lost = asyncio.Event()

@@ -98,6 +98,7 @@ class _Patched:
                     raise Invalid(f"{where}: the value differs")
             case "copy":
                 value = self._get(_pointer(op, "from", where), where)
+                # `json_size` raises BadRequest if this one value is larger than `limit`.
                 self._copied_bytes += json_size(value, limit=PATCH_BYTES_MAX)
                 if self._copied_bytes > self._copies_max:
                     raise Invalid(f"{where}: the copies are too large: at most {self._copies_max} bytes")

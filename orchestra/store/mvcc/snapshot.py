@@ -7,7 +7,7 @@ changes that have not been compacted yet. A snapshot is a sequence of small `Sna
     head       the index of the last applied Raft entry, the current and compacted revisions, and the alarms
     leases     sorted by id
     base       every key as it was before the oldest event of the history
-    history    the changes since then, in revision order; version 0 means a deletion
+    history    the changes since then, in revision order; a record whose `version` is 0 is a deletion
 
 A "record" is a `KeyValue`: a key with its value and revisions. An "event" is one change in the history, with
 the new record as `kv`, and the one that it replaced, if any, as `prev_kv`.
@@ -47,8 +47,8 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
         # An alarm consists of the id of the store member that it is about, and its type.
         alarms=[pb.Alarm(member=raised.member, alarm=raised.alarm) for raised in machine.alarms.raised()],
     )
-    # `each.lease` is the lease's id. `remaining_seconds` is the time that it had left when that was last
-    # written to the Raft log.
+    # `each.lease` is the lease's id. `remaining_seconds` does not count down: it is the lease's remaining
+    # time as last recorded in the Raft log.
     leases = [
         (each.lease, each.ttl_seconds, each.remaining_seconds)
         for each in sorted(machine.leases.values(), key=lambda each: each.lease)
@@ -58,7 +58,8 @@ def snapshot(machine: KvStateMachine) -> Iterator[bytes]:
     # `keys()` returns a copy of the `KeyIndex`, and `drain` empties that copy while it yields its records.
     records = chain(chain.from_iterable(machine.keys().drain()), (event.prev_kv for event in events))
     # The base has each key's record as of `base_revision`. If the key has not changed since, that is its
-    # current record. Otherwise it is the `prev_kv` of the key's first event. Newer records become None.
+    # current record. Otherwise it is the `prev_kv` of the key's first event. Newer records belong to the
+    # history. They become None here, which `_group_into_chunks` leaves out.
     base = (kv if kv is not None and kv.mod_revision <= base_revision else None for kv in records)
     return _chunks(head, leases, base, _drained(events))
 

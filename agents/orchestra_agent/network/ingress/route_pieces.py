@@ -29,7 +29,7 @@ class RoutePieces:
         self.fronts: dict[str, routes.Front] = {}
         self.hosts: dict[HostKey, routes.Host] = {}
         self.certificates: dict[str, bytes] = {}
-        # How many hosts refer to each port of a Service.
+        # For each port of a Service, the number of entries in `hosts` whose rules send requests to it.
         self.backends: Counter[ServicePort] = Counter()
         # All current pieces, serialized as the master has sent them.
         self._encoded: dict[_Key, bytes] = {}

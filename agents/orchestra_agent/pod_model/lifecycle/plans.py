@@ -32,7 +32,7 @@ class ProbePlan:
 
     success_threshold: int
     failure_threshold: int
-    # The probe's own terminationGracePeriodSeconds, or None to use the pod's.
+    # The probe's own terminationGracePeriodSeconds, for a container that fails it. None to use the pod's.
     grace_ns: int | None = None
 
 
@@ -149,7 +149,7 @@ def ephemeral_plan(container: core.EphemeralContainer) -> ContainerPlan:
 
 
 def container_of(pod: core.Pod, name: str) -> core.Container:
-    """Returns the manifest of an app, init or ephemeral container by its name. Raises: KeyError."""
+    """Returns the spec of an app, init or ephemeral container by its name. Raises: KeyError."""
     for container in (*pod.spec.containers, *pod.spec.initContainers):
         if container.name == name:
             return container

@@ -4,9 +4,10 @@
 signal when it is restarted and when its machine shuts down, so it asks the init system which case it is.
 Unlike a kubelet, it first has its pods "moved": the control plane deletes them and replaces them elsewhere.
 
-The masters are the control plane. The agent's session is its long gRPC stream to the leading master. A worker
-is the task that runs one pod, and iterating over the `PodRegistry` yields all workers of the node. A pod is
-critical if it has the priority of system-cluster-critical or a higher one.
+The masters are the control plane servers, and "the master" is their leader. The agent's session is its long
+gRPC stream to that master. A worker is the task that runs one pod, and iterating over the `PodRegistry`
+yields all workers of the node. A pod is critical if it has the priority of system-cluster-critical or a
+higher one.
 """
 
 from __future__ import annotations
@@ -127,7 +128,8 @@ async def wait_for_last_copies(
 
     A replicated volume is a PersistentVolume on this node's disk, which Orchestra periodically copies to
     another node. Its "last copy" is made after its pods have stopped, so that their replacements on the other
-    node lose no data. `catalog` has the PersistentVolumes that the master has sent to this node.
+    node lose no data. `catalog` has the PersistentVolumes that the master has sent to this node, and `node`
+    is this node's name.
     """
     from orchestra.objects.volumes.failover_readiness import awaited_copies
 

@@ -13,8 +13,8 @@ from orchestra.aio.http2.hpack.static_table import STATIC_TABLE
 # The static table's index for a whole field, and its lowest index for a name.
 _INDEX_BY_FIELD: Final = {field: index for index, field in enumerate(STATIC_TABLE, 1) if field[1]}
 _INDEX_BY_NAME: Final = {name: index for index, (name, _) in reversed(tuple(enumerate(STATIC_TABLE, 1)))}
-# These fields carry credentials (etcd's gRPC clients send theirs in `token`). They are marked as never
-# indexed, so that no proxy adds them to its dynamic table. Source: RFC 7541 §7.1.3.
+# These fields carry credentials (`token` does so in etcd's gRPC API, which Orchestra implements). They are
+# marked as never indexed, so that no proxy adds them to its dynamic table. Source: RFC 7541 §7.1.3.
 _SECRET: Final = frozenset((b"authorization", b"cookie", b"token"))
 
 

@@ -108,8 +108,7 @@ async def _log_data(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator
 
 
 async def _over_websocket(request: HttpRequest, protocol: str, pieces: AsyncIterator[bytes]) -> None:
-    # `is_bulk` is the mode for large transfers. In it, `socket.close` gives a slow client more time to read
-    # the end of the log.
+    # With `is_bulk`, `socket.close` gives a slow client more time to read the end of the log.
     socket = await request.websocket(protocol, is_bulk=True)
 
     async def send() -> None:

@@ -42,7 +42,7 @@ _HOP_BY_HOP_HEADERS: Final = frozenset(
     ]
 )
 # Request headers that are not copied. `authorization` is for the API server alone, and `expect` concerns only
-# the client's connection. `forwarded_headers` computes new values for the others.
+# the client's connection. `forwarded_headers` computes new values for the remaining four.
 _NOT_COPIED_HEADERS: Final = (
     "authorization",
     "expect",
@@ -67,8 +67,9 @@ async def proxy_request(
 ) -> None:
     """Sends the request to the port that `stream_request` names, and the response to the client.
 
-    `call` has the client's HTTP request and its parsed URL (`target`). `pod_streams` opens streams to agents.
-    `prefix` is the request's path up to and including `/proxy`, and `address` is the backend's address.
+    `call` has the client's HTTP request and its parsed URL (`target`). `pod_streams` sends `stream_request`
+    to the node's agent, which then connects to the backend. `prefix` is the request's path up to and
+    including `/proxy`, and `address` is the backend's address.
     Raises: ApiError, and ConnectionError if the response is cut off.
     """
     request = call.request
@@ -119,8 +120,8 @@ def forwarded_headers(request: HttpRequest, uri: str) -> list[tuple[str, str]]:
     added = {
         # HTTP/2 may send each cookie as a header of its own.
         "cookie": "; ".join(value for name, value in request.headers if name == "cookie"),
-        # A browser sends its bearer token as a WebSocket subprotocol that begins with TOKEN_PROTOCOL. The
-        # backend must not see it.
+        # A browser sends its bearer token in a WebSocket subprotocol, marked by the text TOKEN_PROTOCOL. The
+        # backend must not see the token.
         "sec-websocket-protocol": ", ".join(each for each in protocols if TOKEN_PROTOCOL not in each),
         "x-forwarded-for": ", ".join((*request.values("x-forwarded-for"), client)),
         "x-forwarded-uri": uri,

@@ -103,14 +103,14 @@ class ReplicasReconciler:
             self._backoff.set_held(owner, plan.held)
         changes = await self._control.apply(owner, plan.actions)
         failure = None
-        # `round` is the number of back-off waits that have begun.
+        # `round` counts how often the back-off has begun to delay this owner's replacements.
         has_backed_off = state.round > 0
         if changes.error is not None and not is_namespace_terminating(changes.error):
             reason = "FailedCreate" if plan.actions.create else "FailedDelete"
             failure = ReplicaFailure(reason, str(changes.error))
         elif has_backed_off and not plan.complete:
-            # The owner still lacks ready pods, so it gets the condition ReplicaFailure with the reason
-            # "BackOff". `state.cause` says why the most recent pod has ended.
+            # `plan.complete` means that all desired pods exist and are ready. Until then, the owner has the
+            # condition ReplicaFailure with the reason "BackOff". `state.cause` says why its latest pod ended.
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
         await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
@@ -129,11 +129,12 @@ class ReplicasReconciler:
 
     async def _observe(self, owner: ReplicaSetLike, held: int) -> ReplicasObserved:
         """Collects the input of the plan. If possible, active pods are only counted and not read."""
+        # None if the owner has no pods, more than `inactive_max` inactive ones, or pods whose labels differ.
         counted = self._pod_counter.count(owner.metadata.uid, inactive_max=replica_sets.PODS_PER_STEP)
         if counted is not None:
-            # The owner's pods are *uniform*: all have the same labels. So the informer's indexes could count
-            # the active ones. The counts suffice if no pod has to be deleted, released or adopted, and none
-            # has to wait for minReadySeconds.
+            # The informer's indexes have counted the active pods, which are *uniform*: all have the same
+            # labels. The counts suffice if no pod has to be deleted, released or adopted, and none has to
+            # wait for minReadySeconds.
             uniform_counts, inactive = counted
             if replica_sets.needs_only_counts(owner, uniform_counts) and not self._dependents.orphans_for(
                 owner
@@ -192,8 +193,8 @@ class ReplicasReconciler:
         status = replica_sets.status(owner, active, terminating, failure, self._clock.wall_ns())
         key = key_of(owner)
         is_changed = status != owner.status
-        # Once all desired pods exist and are ready (`plan.complete`), the status is written at once. If the
-        # throttle refuses a write, it queues the key again when the write is allowed.
+        # A complete plan's status is written at once. If the throttle refuses a write, it queues the key
+        # again when the write is allowed.
         if (
             is_changed
             and not plan.complete

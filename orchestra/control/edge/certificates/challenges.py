@@ -43,8 +43,9 @@ def _http_fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
     These are the nodes' front, those of the namespace's Gateways, and those of any Gateway that serves one of
     the hosts.
     """
-    # The owner of a front is its name without the port.
-    owners = {
+    # A front's name without its port is "nodes" or "NAMESPACE/GATEWAY". `sources_of` has an entry for each
+    # front and source that has rules for the host.
+    serving_prefixes = {
         front.rpartition("/")[0] for host in hosts for front, _created, _source in edge.table.sources_of(host)
     }
     return [
@@ -54,7 +55,7 @@ def _http_fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
         and not front.tls
         and (
             front.name.startswith((f"{namespace}/", node_front_name(80)))
-            or front.name.removesuffix("/80") in owners
+            or front.name.removesuffix("/80") in serving_prefixes
         )
     ]
 
@@ -66,8 +67,8 @@ async def _why_not_served(edge: Edge, source: str, fronts: Sequence[str]) -> str
     try:
         async with asyncio.timeout(_APPLY_SECONDS):
             await edge.wait_applied()
-            # `is_known` is true once every ready node has reported whether it serves the front, or is
-            # overdue.
+            # `is_known` is true once every ready node has either reported whether it serves the front, or
+            # missed the deadline for that report.
             while not all(edge.proxies.front_status(front).is_known for front in fronts):
                 changed.clear()
                 await changed.wait()

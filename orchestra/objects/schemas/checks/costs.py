@@ -118,6 +118,7 @@ class _RuleChecker:
             self._check_field_path(node, entry.field_path, f"{rule_path}.fieldPath")
             self._check_program(compiled.program, entry.rule, rule_path, "rule", max_count)
             if compiled.message is not None:
+                # As in Kubernetes, a messageExpression's cost counts once, however often its rule can run.
                 self._check_program(
                     compiled.message, entry.message_expression, rule_path, "messageExpression", max_count=1
                 )

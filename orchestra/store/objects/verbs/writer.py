@@ -8,13 +8,14 @@ a write request from the stored object. `Retrier` calls it, passes the request t
 `write_options.view` describes the API version that the request uses, such as autoscaling/v1. For a built-in
 kind, None means the version in which the object is stored.
 
-`write_options.strict` is true for all REST requests, and for writes of custom objects through Orchestra's own
-gRPC API. Such a write is validated exactly as in Kubernetes. For backward compatibility, other writes only
-get a warning for errors that an earlier release, Orchestra 0.4.0, did not detect.
+`write_options.strict` is true for all REST requests, and for writes of custom objects (custom resources)
+through Orchestra's own gRPC API. Such a write is validated exactly as in Kubernetes, with the extra checks in
+the module `strict`. For backward compatibility, other writes only get a warning for errors that an earlier
+release, Orchestra 0.4.0, did not detect.
 
 `estimate_work_bytes` and `weight_of` estimate the CPU cost of processing data. The estimate is the data's
 size in bytes, or more if it has many small values. Work above OFFLOAD_THRESHOLD_BYTES runs in a thread.
-`run_pure_for_kind` queues such work, with separate queues for built-in and for custom kinds.
+`run_pure_for_kind` does that. It has separate queues, so that built-in kinds do not wait for custom ones.
 """
 
 import asyncio
@@ -148,6 +149,7 @@ class Writer:
         )
         # `pipeline` has the writes that still wait for their commit. A patch can build on their results.
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
+        # Builds the writes that evict pods, for the verbs in `pods.py`.
         self._evictor = Evictor(store, decoder, clock, kinds)
 
     @cached_property
@@ -159,7 +161,10 @@ class Writer:
     def _with_custom_version(
         self, kind: Kind, write_options: WriteOptions, obj: ApiObject | None = None
     ) -> WriteOptions:
-        """Returns the options with `view` set, for a custom kind. Raises: NotFound if it is not defined."""
+        """For a custom kind, returns the options with `view` set to a version of its current CRD.
+
+        Raises: NotFound if the CRD or the version does not exist.
+        """
         if kind.is_built_in:
             return write_options
         return self._custom.writer.with_current_version(
@@ -253,6 +258,7 @@ class Writer:
         """
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
+        # This repeats if another client creates the object between the update and the create.
         for _ in range(WRITE_TRIES_WITHOUT_BACKOFF):
             try:
                 return await self.update(
@@ -412,6 +418,7 @@ class Writer:
         scaling.check_scalable(write_options.view or kind, name)
 
         def make(old: Any, write_options: WriteOptions) -> Any:
+            # Raises Conflict if the Scale has a uid, and it is not the stored object's.
             lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
             return scaling.with_scale(old, scale, current_replicas, write_options.view)
 
@@ -539,8 +546,8 @@ class Writer:
             # needs a write request, so it gets this dummy, which is never stored.
             dummy = CreateWrite(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:
-                # This reads the namespace from a cache, and sets `dummy.precondition_comparisons`: the
-                # transaction conditions that are true only if the cached namespace is up to date.
+                # The plugin's admission hook reads the namespace from a cache. It sets the dummy's
+                # `precondition_comparisons`: transaction conditions that hold only if the cache is current.
                 await NamespaceLifecycle(self._lookups).mutate(dummy)
             except (Forbidden, NotFound):
                 is_cache_current = await self._guarded_store.holds(dummy.precondition_comparisons)

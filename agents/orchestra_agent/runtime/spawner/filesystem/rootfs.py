@@ -7,8 +7,8 @@ speeds up starts: a process can be forked and stage these mounts before there is
 
 `containers/child.py` calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`, in this order. It
 runs in a fork of the spawner, the parent process of all containers. "Node" and "host" both mean this machine.
-The argument `node` has what the roots of all containers share, `pod` has what those of one pod share in a
-tmpfs at `pod.path`, and `config` describes the container.
+The argument `node` describes what the roots of all containers share, and `config` describes this container.
+`pod` describes the files that the containers of one pod share, which are in a tmpfs at `pod.path`.
 """
 
 # `config["base"]` says what the root is made of:
@@ -91,6 +91,7 @@ def stage(node: NodeRootfs, config: ProcessConfig) -> None:
         os.makedirs(staging + path, exist_ok=True)
     mount("proc", f"{staging}/proc", "proc", MS_NOSUID_NODEV_NOEXEC)
     if _is_image(config):
+        # An image contains no usable /dev, so this stages one, among other mounts.
         image_mounts.stage(node)
     else:
         # `node.sysfs` is a read-only copy of /sys in which sensitive files are hidden.
@@ -167,7 +168,8 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     for path in devices:
         bind_device(root, path, path)
     if not _is_overlay(node, config):
-        # Without an overlay, each file of the pod's layer is bind-mounted like a subPath of a volume.
+        # Without an overlay, each file of the pod's layer is bind-mounted like a subPath of a volume, with
+        # the layer's directory as that volume.
         volumes += [
             MountSpec(pod_layer + path, path, read_only=False, volume=pod_layer) for path in pod.files
         ]
@@ -183,7 +185,7 @@ def mount_cgroups(node: NodeRootfs, config: ProcessConfig) -> None:
 
 
 def _pod_layer(pod: PodRootfs) -> str:
-    """Returns the directory of the pod's layer."""
+    """Returns the directory of the pod's layer, which has files such as /etc/hosts and /etc/hostname."""
     return f"{pod.path}/names"
 
 
@@ -266,9 +268,10 @@ def _mount_pod_network_devices(node: NodeRootfs, root: str) -> None:
 
 
 def _pivot(root: str) -> bool:
-    """Makes a directory the root. Returns whether the old root is mounted over it, and must be unmounted.
+    """Makes a directory the root. Returns whether the caller still has to unmount the old root.
 
-    Source: pivot_root(2), "pivot_root(".", ".")".
+    pivot_root(".", ".") leaves the old root mounted on top of the new one.
+    Source: pivot_root(2).
     """
     os.chdir(root)
     try:
@@ -282,7 +285,7 @@ def _pivot(root: str) -> bool:
 
 
 def _cover_private(node: NodeRootfs, root: str) -> None:
-    """Mounts empty directories over /tmp, /run and hidden paths, and mounts a new /dev."""
+    """Mounts an empty tmpfs (source name "orchestra") over /tmp, /run and hidden paths, and a new /dev."""
     for path, mode in (*PRIVATE_DIRECTORIES, *((path, 0o711) for path in node.hidden)):
         if os.path.isdir(root + path):
             mount("orchestra", root + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
