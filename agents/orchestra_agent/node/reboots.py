@@ -55,7 +55,7 @@ class Rebooter:
         self._command = command
         self._boot_id = boot_id
         self._changed = changed
-        self._required = required
+        self._required_file = required
         self._is_required = required.exists()
         self._requested = asyncio.Event()
         # The id of the last accepted request.
@@ -70,9 +70,9 @@ class Rebooter:
         can_reboot = ("True", "HasCommand", "the agent may reboot its machine")
         if self._failure:
             can_reboot = ("False", "CommandFailed", self._failure)
-        required = ("False", "NotAskedFor", f"{self._required} does not exist")
+        reboot_required = ("False", "NotAskedFor", f"{self._required_file} does not exist")
         if self._is_required:
-            required = ("True", "AskedFor", f"{self._required} exists")
+            reboot_required = ("True", "AskedFor", f"{self._required_file} exists")
         now = time_from_ns(now_ns)
         return [
             core.NodeCondition(
@@ -83,7 +83,10 @@ class Rebooter:
                 lastHeartbeatTime=now,
                 lastTransitionTime=now,
             )
-            for type_, (status, reason, message) in ((CAN_REBOOT, can_reboot), (REBOOT_REQUIRED, required))
+            for type_, (status, reason, message) in (
+                (CAN_REBOOT, can_reboot),
+                (REBOOT_REQUIRED, reboot_required),
+            )
         ]
 
     def take(self, request: wire.Reboot) -> None:
@@ -111,7 +114,7 @@ class Rebooter:
                 why = await self._run_command()
                 # The message includes the request's id, so that the controller knows which reboot has failed.
                 self._failure = failure_message(reboot_id, why) if why else ""
-            self._is_required = self._required.exists()
+            self._is_required = self._required_file.exists()
             if (self._failure, self._is_required) != before:
                 self._changed()
 

@@ -18,8 +18,8 @@ from orchestra.objects.kinds import ApiObject, Kind
 _FIELD_MANAGER: Final = "HashiCorp"
 # Orchestra can scale an idle workload to zero, and marks it with this annotation.
 _WORKLOAD_ANNOTATIONS: Final = ("asleep",)
-# By kind, the names of the annotations, without their prefix `orchestra.dev/`. Each holds some state of
-# Orchestra's own, whose meaning does not matter here.
+# By kind, the annotations that Orchestra adds, without their prefix `orchestra.dev/`. Each holds some state
+# of Orchestra's own, whose meaning does not matter here.
 _ANNOTATION_NAMES: Final = {
     "APIService": ("namespaced-resources",),
     "Deployment": _WORKLOAD_ANNOTATIONS,
@@ -46,7 +46,7 @@ _ANNOTATION_NAMES: Final = {
     "Secret": ("certificate-sha256", "issuer", "token"),
     "StatefulSet": _WORKLOAD_ANNOTATIONS,
 }
-# By kind, the annotations that controllers, admission and Orchestra's commands write.
+# The same annotations, with their full keys.
 ADDED_ANNOTATIONS: Final = {
     kind: tuple(f"orchestra.dev/{name}" for name in names) for kind, names in _ANNOTATION_NAMES.items()
 }

@@ -26,7 +26,7 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 # The timeout for usage queries. It exceeds the four seconds that a master waits for the node agents
 # (Orchestra's kubelets) before it returns the usage of the nodes that have answered.
 _USAGE_TIMEOUT_SECONDS: Final = 6.0
-# If the user may not list one of these kinds, the simulation lacks data that the scheduler's filters use.
+# The kinds that the scheduler's filters need. The snapshot names those that the user may not list.
 _ESSENTIAL: Final = (
     kinds.NODE,
     kinds.POD,
@@ -157,7 +157,10 @@ class ClusterReader:
         return self.storage
 
     async def snapshot(self, namespaces: Sequence[str]) -> ClusterSnapshot:
-        """Returns the objects that the simulation needs for pods in the given namespaces."""
+        """Returns the objects that the simulation needs for pods in the given namespaces.
+
+        It includes volumes and claims only if `read_storage` was called before.
+        """
 
         async def each_namespace(kind: "Kind[ObjectT]") -> "list[ObjectT]":
             return [each for namespace in namespaces for each in await self.with_manifests(kind, namespace)]
@@ -180,7 +183,6 @@ class ClusterReader:
             quotas=await each_namespace(kinds.RESOURCE_QUOTA),
             limit_ranges=await each_namespace(kinds.LIMIT_RANGE),
         )
-        # `hidden` names the essential kinds that the user may not list.
         snapshot.hidden = [kind.plural for kind in _ESSENTIAL if not self.may_list(kind)]
         # Without claims, volumes or StorageClasses, storage cannot be simulated.
         is_storage_hidden = bool(set(snapshot.hidden) - {"nodes", "pods"})

@@ -118,7 +118,7 @@ class WatchedFolder:
         ports = [{"name": "http", "port": 80, "targetPort": "http"}]
         spec = {"type": "NodePort", "selector": {"app": self._name}, "ports": ports}
         service = await self._apply("v1", "Service", spec)
-        # `agents` is keyed by the names of the cluster's nodes.
+        # `agents` has one node agent (Orchestra's kubelet) for each node, by the node's name.
         first_node = next(iter(self._cluster.agents))
         host = self._cluster.address(first_node)
         self._address = f"http://{host}:{service.spec.ports[0].nodePort}"
@@ -192,7 +192,7 @@ class WatchedFolder:
         """Builds the folder's image, and deploys it unless it equals the one that runs."""
         # A workspace is the scratch folder and the cache of a build.
         with open_workspace(self._say) as workspace:
-            # The check is whether each node can run the image. `build.warnings` reports those that cannot.
+            # The check finds the cluster's nodes that cannot run the image. `build.warnings` reports them.
             build = await build_and_check(recipe, workspace)
             pinned_image = f"{self._name}@{build.image.descriptor.digest}"
             if pinned_image == self._image:

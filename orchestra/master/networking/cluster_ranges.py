@@ -2,11 +2,11 @@
 
 A master is a control plane server. Orchestra stores the ranges for pods, Services and load balancers, and the
 DNS domain, in the ServiceCIDR named `kubernetes`. The range for load balancers is called the "pool", and is
-in the annotation POOL. `MasterKeys` has the master's keys and its TLS certificate.
+in the annotation POOL. `MasterKeys` manages the master's TLS certificate, which depends on the ranges.
 
 The master also reserves the pod and Service ranges on its machine, so that other clusters there choose
 different ones. A reservation is an abstract Unix socket whose name has the range and identifies the cluster.
-`Reservations.hold(cluster, ranges)` replaces this master's reservations.
+Each call of `Reservations.hold` replaces this master's earlier reservations with the given ones.
 """
 
 import asyncio
@@ -60,8 +60,8 @@ class MasterNetwork:
     """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # This view of the store is for writes that no API caller has requested. `guards` would be their
-        # preconditions, such as being the leader, but any master may store the ranges.
+        # `guarded` returns the store for Orchestra's own writes, and adds the preconditions `guards` to each.
+        # None are needed here, because any master may store the ranges, not only the leader.
         self._objects = objects.guarded(guards=())
         self._settings = settings
         self._keys = keys
@@ -98,6 +98,7 @@ class MasterNetwork:
             await self._initialize()
 
     async def _initialize(self) -> None:
+        # The ranges that this master's command-line flags ask for.
         requested = self._settings.ranges
         try:
             service_cidr = await self._objects.get(SERVICE_CIDR, "", KUBERNETES)

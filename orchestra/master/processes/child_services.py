@@ -3,7 +3,8 @@
 A master is an Orchestra server, which can run as several processes. Only the parent then has the store, the
 leader election and the audit log. It also tracks the unfinished uploads to the built-in image registry. One
 child runs the scheduler and the controllers and serves the node agents; "control plane" here means only that
-child. The other children, the *API processes*, serve API requests.
+child. The other children, the *API processes*, serve API requests. A "term" is one period in which this
+master is the elected leader, whose control plane is the active one.
 
 `parent.py` creates a `ParentService` for each child. The child calls its methods by name over its connection
 to the parent (`link.py`), from `child.py`, `linked_backend.py` and `linked_store.py`.
@@ -73,9 +74,10 @@ class ParentService(StoreService):
         self.scrape_all = parent.scrape_all
         # Returns the API addresses of the running masters.
         self.live_addresses = parts.backend.live_addresses
+        # Open and close an upload to the image registry.
         self.begin_upload = self._uploads.begin
         self.end_upload = self._uploads.end
-        # Appends a line to the audit log.
+        # Appends a line to the audit log, which belongs to the master's access control (`gate`).
         self.add_audit_line = parts.backend.gate.audit.add_line
         # Called with True ("cold") while the control plane's informers are still syncing, and then with
         # False. The leader election prefers a master whose informers have synced, since it can work at once.

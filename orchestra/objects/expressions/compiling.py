@@ -31,7 +31,7 @@ from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
 if TYPE_CHECKING:
     from orchestra.pb import admissionregistration
 
-# The limit on the total length of one object's expressions. Large real-world policies use about 10 %.
+# The limit on the total length of one object's expressions. Large real-world policies reach a tenth of it.
 CHARACTERS_MAX: Final = 256 << 10
 # The limit on their regular expressions' total RE2 instructions. A typical pattern has fewer than a hundred.
 INSTRUCTIONS_MAX: Final = 2_000_000

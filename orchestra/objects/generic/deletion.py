@@ -1,9 +1,11 @@
 """Decides what a delete does: remove the object now, or only set its deletionTimestamp.
 
-An object stays until its grace period is over and its finalizers are removed. This module only returns a
-plan, which its caller writes to the store. The kind's strategy (its module in `orchestra.objects.strategies`)
-supplies the kind's own rules. Source: Kubernetes' rest.BeforeDelete and the generic registry's Delete
-(k8s.io/apiserver/pkg/registry).
+An object stays until its finalizers are removed and its deletionGracePeriodSeconds is 0. Only pods have a
+grace period. It does not expire by itself: a second delete, with a grace period of 0, ends it.
+
+This module only returns a plan, which its caller writes to the store. The kind's strategy (its module in
+`orchestra.objects.strategies`) supplies the kind's own rules. Source: Kubernetes' rest.BeforeDelete and the
+generic registry's Delete (k8s.io/apiserver/pkg/registry).
 """
 
 from typing import Generic

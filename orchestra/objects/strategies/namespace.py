@@ -63,8 +63,8 @@ SUBRESOURCES = {"finalize": Finalize()}
 class NamespaceStrategy(Strategy[core.Namespace]):
     """The strategy for Namespaces.
 
-    The phase depends only on whether the namespace is being deleted. Only the subresource `finalize` changes
-    the spec.
+    The phase depends only on whether the namespace is being deleted: `prepare_status_update` overwrites the
+    client's value before it is validated. Only the subresource `finalize` changes the spec.
     """
 
     name_syntax = "dns_label"

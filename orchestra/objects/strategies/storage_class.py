@@ -72,8 +72,9 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
-        # This annotation of Orchestra's selects how a claim's size is checked against a node's disk.
-        # `space_rule` returns the annotation's value, or the default if it is missing.
+        # This annotation of Orchestra's selects whether a claim must fit into the free space of a node's
+        # disk, and how existing volumes count. `space_rule` returns its value, or the default if it is
+        # missing. With `optional=False`, "" is invalid.
         errors.one_of(
             f"metadata.annotations[{SPACE_ANNOTATION}]", space_rule(obj), SPACE_RULES, optional=False
         )

@@ -51,7 +51,7 @@ def _pem_blocks(pem: bytes) -> list[tuple[str, bytes]]:
     begin = None
     for boundary in _BOUNDARY.finditer(text):
         if boundary[1] == "END" and begin is not None and begin[2] == boundary[2]:
-            # Headers, such as those of an encrypted key, have a colon.
+            # Skip header lines, such as an encrypted key's "Proc-Type: 4,ENCRYPTED".
             lines = [line for line in text[begin.end() : boundary.start()].split("\n") if ":" not in line]
             # Go skips a block that is not valid base64.
             with suppress(ValueError):

@@ -68,10 +68,10 @@ class MasterSession:
     dial: connects to a master's address.
     wait_until_silent: returns once a master has stopped answering pings.
     has_streams: returns whether calls for logs or exec are open on the connection. A switch of masters would
-    end them. The session's own stream does not count.
+        end them. The session's own stream does not count.
     registration: records what the masters last answered to the agent's registration and heartbeats.
     wall_ns: the clock of the agent's timestamps. Each message carries the time at which it is sent, so that
-    the master can translate timestamps to its own clock.
+        the master can translate timestamps to its own clock.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class MasterSession:
         self._on_unauthorized = on_unauthorized
         rng = rng or random.Random()
         self._masters = MasterChooser(masters, rng)
-        # No Welcome has arrived yet: this call only adds the stored addresses to the configured ones.
+        # Add the stored addresses to the configured ones, as if a Welcome message had listed them.
         self._masters.on_welcome(stored_masters)
         self._dialer = MasterDialer(self._masters, dial, wait_until_silent, has_streams, self._warn_unreached)
         # Flags that ask the stream's sending task to act. The event `wake` makes that task look at them.
@@ -163,7 +163,7 @@ class MasterSession:
 
         restarting_s: how long the master should wait for a new agent before it replaces the node's pods.
         attended: whether the containers' parent process, which outlives the agent, will show the master that
-        the node is alive until a new agent connects. It does so by keeping the RPC `Attend` open.
+            the node is alive until a new agent connects. It does so by keeping the RPC `Attend` open.
         """
         if not self._connected:
             return
@@ -277,7 +277,8 @@ class MasterSession:
         self.registration.on_welcome(master, int(welcome.lease_ms), supports_attend=welcome.attends)
         self._masters.on_welcome(welcome.masters)
         self._dialer.close_retired()
-        # `relayed_to` is the leader's address if this master relays because the agent cannot reach it.
+        # If this master relays because the agent cannot reach the leader, `relayed_to` is the leader's
+        # address.
         self._masters.on_session_started(master, welcome.relayed_to)
         if welcome.relayed_to:
             log.warning("this node does not reach the leader", leader=welcome.relayed_to, relay=master)

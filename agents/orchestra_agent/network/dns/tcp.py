@@ -102,8 +102,8 @@ class TcpServer:
 
         try:
             while query := await self._next_query(reader, writer):
-                # All connections together get one query per event loop iteration, so that a flood of queries
-                # cannot starve the rest of the agent.
+                # The server handles at most one TCP query per event loop iteration, so that a flood of
+                # queries cannot starve the rest of the agent.
                 async with self._one_query_per_iteration:
                     await asyncio.sleep(0)
                     reply = self._respond(query, client)

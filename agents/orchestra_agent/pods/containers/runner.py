@@ -8,7 +8,8 @@ with the instructions of the pod's state machine, and the outcomes go back to th
   container may instead see the node's own file system, and run a program that is installed there.
 - A pushed folder is an image without a base image, which `orchestra push` builds from a user's source folder.
   Its container gets /app from the image, and all other files, such as Python, from the node.
-  `spec.root.layers` is empty if the container uses neither an image nor a pushed folder.
+  So its `spec.root.base` is not "image". `spec.root.layers` has the layers of the image or the pushed folder,
+  and is empty if the container uses neither.
 - A pod may have no network namespace of its own, as on a node without a pod network. Unlike in Kubernetes,
   the node then allocates a port (`host_port`) for each containerPort, possibly with another number. It tells
   the program where to listen through the environment variables HOST and PORT.
@@ -124,10 +125,10 @@ class ContainerRunner:
             # The spawner has died, and all containers with it. The agent will restart.
             raise
         except RuntimeFailure as error:
-            # Prefer the command as the manifest has it. In `spec.argv`, a $(VARIABLE) may have been replaced
-            # by the value of a Secret.
             container = self.manifest_of(instruction.container)
             in_image = spec is not None and spec.root.base == "image"
+            # For the message, prefer the manifest's command: in `spec.argv`, a $(VARIABLE) may have been
+            # replaced by the value of a Secret. But only `spec.argv` includes the image's own entrypoint.
             words: Sequence[str]
             if container.command:
                 words = container.command
@@ -181,6 +182,7 @@ class ContainerRunner:
             # A message that says why this node cannot run images, or "" if it can.
             why_no_images=context.why_no_images,
         )
+        # Each has a `container_port` from the manifest, and the `host_port` on which the program must listen.
         ports = network.ports.get(instruction.container, ())
         # A guess at whether the program is written to read HOST and PORT. A third-party image usually is not.
         reads_port_variables = images.image is None or expects_port_variables(container, images.image.config)
@@ -233,7 +235,7 @@ class ContainerRunner:
         services = variables(context.services(namespace))
         # `masters_service` is the API server's Service, `kubernetes`, or None until the agent receives it.
         api_service = variables(filter(None, [context.network.masters_service]))
-        # Reads the files of `fileKeyRef`. Volumes in memory are mounted only in the spawner's namespace.
+        # Reads the files of `fileKeyRef`. An emptyDir in memory is mounted only in the spawner's namespace.
         files = env_file_reader(self.pod, self._directory, context.runtime.spawner_root)
         cluster_domain = context.network.domain
         return VariableSources(
@@ -251,9 +253,10 @@ class ContainerRunner:
         ignored = ignored_fields(
             self.pod, self.manifest_of(container), runtime.isolation, runtime.unsupported
         )
-        # A pod may ask for a user namespace and not get one. The file `user_ids` exists only if it has one.
+        # A pod may ask for a user namespace and not get one. If it gets one, the file `user_ids` in the pod's
+        # directory records the namespace's first host uid.
         is_in_user_namespace = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
-        # The warnings about ignored settings of users and groups.
+        # `ignored_ids` yields the warnings about ignored settings of users and groups.
         ignored += ignored_ids(self.pod, self.manifest_of(container), spec, has_users=is_in_user_namespace)
         warnings = [("PortNotTold", port_warning), *(("FieldIgnored", each) for each in ignored)]
         # A VOLUME that the image declares can hide a part of a persistent volume's mount.

@@ -6,8 +6,8 @@ its send queue.
 
 A pod is *drained* once every connected agent has confirmed that it routes no new connections to the pod, or
 at the latest at a *deadline* shortly after the deletion. This is unrelated to `kubectl drain`. The class
-`Drains` decides without I/O: its methods return the (node, pod uid) of each newly drained pod. This module
-adds the timers, and sends the Drained messages.
+`Drains` decides without I/O: when told of an event, it returns the (node, pod uid) of each newly drained pod.
+This module adds the timers, and sends the Drained messages.
 """
 
 import asyncio
@@ -32,7 +32,8 @@ class DrainNotifier:
     """Sends the decisions of `Drains`, and sets a timer for the earliest deadline while any pod is draining.
 
     In a large cluster the leader limits the rate at which it sends changes of Services and EndpointSlices to
-    the agents. `delay_ms` returns by how much that may delay a change, and 0 in a small cluster.
+    the agents. `delay_ms` returns by how much that may delay a change, and 0 in a small cluster. Deadlines
+    are postponed by that time, and a new leader waits equally long for the agents to connect.
     """
 
     def __init__(self, sessions: SessionTable, clock: Clock, delay_ms: Callable[[], int]) -> None:

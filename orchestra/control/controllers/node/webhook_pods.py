@@ -25,7 +25,7 @@ _PODS_MAX: Final = 64
 async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.Pod] | None:
     """Returns the pods that serve a webhook, if its failure would block their creation. Otherwise None.
 
-    The webhook's matchConditions are ignored.
+    It does not evaluate the webhook's matchConditions, which may exempt these pods.
     """
     pod_resource = Resource(POD)
     reference = hook.spec.clientConfig.service
@@ -62,6 +62,7 @@ async def irreplaceable_pod_uids(
 
     `pods` are about to be evicted from a lost node. `cut_off_nodes` has the names of those lost nodes whose
     pods were already taken out of all Services. These pods count as not ready, whatever their statuses say.
+    Webhooks with matchConditions are skipped, because those may exempt the webhook's own pods.
     """
     namespaces = {pod.metadata.namespace for pod in pods}
     uids = set[str]()

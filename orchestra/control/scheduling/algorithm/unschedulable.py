@@ -46,7 +46,7 @@ class _ShapeGroup:
     is_outdated: bool = False
     # The label keys that `add` has removed from `shape`, because no rule used them at the time.
     dropped_label_keys: set[str] = field(default_factory=set)
-    # A heap of (-priority, arrival, key). Items that are not in `pods` are stale, and are skipped.
+    # A heap of (-priority, arrival, the pod's key). An item is stale, and is skipped, unless `pods` has it.
     order: list[tuple[int, int, str]] = field(default_factory=list)
     # Each pod's current item in `order`, by the pod's key.
     pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
@@ -159,7 +159,7 @@ class UnschedulablePods:
 
     def _check(self, group: _ShapeGroup) -> Iterator[tuple[str, bool]]:
         # `anti_affinity_keys` are the label keys in the required anti-affinity terms of scheduled pods.
-        if any(key in self._cycle.view.topology.anti_affinity_keys for key in group.dropped_label_keys):
+        if any(label in self._cycle.view.topology.anti_affinity_keys for label in group.dropped_label_keys):
             # A new anti-affinity rule tells the pods apart. Their next attempts put them into new groups.
             for key in list(group.pods):
                 self._remove_from_group(key)

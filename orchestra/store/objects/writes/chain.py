@@ -9,9 +9,10 @@ Rules for specific kinds are in their strategies and in the admission plugins. W
 ("reviewers") run after the plugins. Admission reads other objects from caches, and records their revisions as
 the request's preconditions, which the transaction checks.
 
-Steps on large objects run in a thread, so that they do not block the event loop: `run_pure_for_kind` uses one
-if its second argument is true. Between the steps, `yield_if_due(for_response=True)` lets other tasks run if
-the current loop iteration has already spent its time budget for API responses.
+Steps on large objects run in a thread, so that they do not block the event loop. `run_pure_for_kind` runs a
+step that does no I/O, in a thread if its second argument is true. Between the steps,
+`yield_if_due(for_response=True)` lets other tasks run if the current loop iteration has already spent its
+time budget for API responses.
 
 A "value" in this module is one field or list item of an object, at any depth. Orchestra limits the number of
 values in an object, because it determines the cost of a write.
@@ -21,10 +22,10 @@ values in an object, because it determines the cost of a write.
 yet, and has a negative placeholder as its revision. `WritePipeline` tracks pending writes, so that the next
 patch of the same object need not wait for the commit.
 
-In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing` is
-`old` where that cannot be None. `write_options.strict` asks for exactly Kubernetes' validation, as the REST
-API does. `write_options.manager`, the field manager, is set for every request to the REST or gRPC API, and
-empty for Orchestra's own controllers.
+In a request, `obj` is the desired object and `old` the stored one, which is None for a create. `existing`
+returns `old`, and asserts that it is not None. `write_options.strict` asks for exactly Kubernetes'
+validation, as the REST API does. `write_options.manager`, the field manager, is set for every request to the
+REST or gRPC API, and empty for Orchestra's own controllers.
 
 When a controller creates many pods from one template, only the first pod goes through all steps. The other
 pods can be copies of its result. Their requests are "preadmitted": they skip every step but the commit.
@@ -106,8 +107,7 @@ WRITE_TRIES_WITHOUT_BACKOFF = 3
 # and after it.
 _SLOW_TO_DECODE_BYTES = 64 << 10
 
-# The writes that change managed fields.
-_CHANGES_MANAGED_FIELDS = (CreateWrite, UpdateWrite)
+_WRITES_THAT_CHANGE_MANAGED_FIELDS = (CreateWrite, UpdateWrite)
 
 # The size limit, for each kind, of the cache of plugins by operation and subresource.
 _PLUGIN_CACHE_MAX: Final = 64
@@ -134,7 +134,9 @@ class FieldManagers:
         write_options = request.write_options
         if write_options.keeps_managers:
             request.packed_managed_fields = packing.pack_of(request.existing.metadata)
-        elif request.packed_managed_fields is None and isinstance(request, _CHANGES_MANAGED_FIELDS):
+        elif request.packed_managed_fields is None and isinstance(
+            request, _WRITES_THAT_CHANGE_MANAGED_FIELDS
+        ):
             if request.subresource == "status" and not write_options.manager:
                 # A fast path for the most common write: a status update by one of Orchestra's controllers.
                 # If no manager owns a status field, the stored managedFields stay valid, and this call
@@ -295,7 +297,8 @@ class WriteChain:
         if is_large:
             is_changed = await run_pure_for_kind(request.kind, is_large, prepare)
         else:
-            # `run_pure_step` uses a thread if the custom kind has a large schema that is not compiled yet.
+            # `run_pure_step` calls `prepare`, in a thread if the custom kind's schema is large and not
+            # compiled yet.
             is_changed = prepare() if request.kind.is_built_in else await request.run_pure_step(prepare)
         if not is_changed:
             # As in Kubernetes, an API request gets its warnings and is reviewed even if it changes nothing.
@@ -449,6 +452,7 @@ class Retrier:
         accepted only after a linearizable read has confirmed the object. `attempt` must have no side effects.
         """
         key = kind.key(namespace, name).encode()
+        # As in etcd, a serializable read uses only the local copy.
         if (kv := await self._store.get(key, serializable=True)) is not None:
             try:
                 written = await self._attempt_once(kind, kv, attempt)

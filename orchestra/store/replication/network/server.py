@@ -128,7 +128,8 @@ class PeersServer:
         metadata = {str(key): str(value) for key, value in context.invocation_metadata()}
         frm = self._caller_id(own, metadata)
         addresses = [each for each in metadata.get(ADDRESSES_KEY, "").split(",") if each]
-        self._refuse(frm, callbacks.refusal_reason(frm, addresses, metadata.get(INCARNATION_KEY, "")))
+        reason = callbacks.refusal_reason(frm, addresses, metadata.get(INCARNATION_KEY, ""))
+        self._refuse_if_any(frm, reason)
         return own, callbacks, frm, addresses
 
     async def Hello(self, request: pb.HelloRequest, context: Context) -> pb.HelloResponse:
@@ -155,11 +156,11 @@ class PeersServer:
             )
         elif frm == own.member:
             problem = f"member {frm:x} calls itself: two masters run on the same data, or share an address"
-        self._refuse(frm, problem)
+        self._refuse_if_any(frm, problem)
         return frm
 
-    def _refuse(self, frm: int, why: str) -> None:
-        """Raises PreconditionFailed with `why`, and logs it unless it is a repeat. Does nothing for ""."""
+    def _refuse_if_any(self, frm: int, why: str) -> None:
+        """Unless `why` is empty, raises PreconditionFailed with it. A repeated reason is not logged again."""
         if not why:
             return
         if why != self._last_logged_reason:

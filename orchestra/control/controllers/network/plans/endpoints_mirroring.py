@@ -63,8 +63,8 @@ def build_endpoints(
     del labels[SERVICE_NAME_LABEL], labels[MANAGED_BY_LABEL]
     metadata.labels.clear()
     metadata.labels.update(labels | {FILLED_BY_LABEL: FILLED_BY})
-    # By pod name: whether the pod is not ready, its name, its endpoint, its slice, and the slice's serialized
-    # ports. Ready pods sort first, so truncation drops pods that are not ready before any other.
+    # By pod name: (is_unready, name, endpoint, its slice, the slice's serialized ports). Ready pods sort
+    # first, so truncation drops pods that are not ready before any other.
     pods: dict[str, tuple[bool, str, discovery.Endpoint, discovery.EndpointSlice, tuple[bytes, ...]]] = {}
     # The slices of the primary IP family come first.
     for endpoint_slice in sorted(
