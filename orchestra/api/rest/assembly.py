@@ -1,4 +1,7 @@
-"""Assembles a master's REST API from its routes. `orchestra.master.web` calls it at the first request."""
+"""Assembles the REST API of a master (a control plane server) from its routes.
+
+`orchestra.master.web` calls this module when the first REST request arrives.
+"""
 
 from collections.abc import Callable
 
@@ -30,14 +33,15 @@ def rest_api(
     contact_problem: returns why this master has lost contact with the other masters, or "" if it has not.
     The default, `str`, always returns "".
     """
-    # `open_watches` counts and limits the master's watches, REST and gRPC together. `outbound` is the HTTP
-    # client for requests to aggregated API servers.
+    # `server.objects` is the gRPC service for objects. Its `open_watches` counts and limits the master's
+    # watches, REST and gRPC together. `outbound` is the HTTP client for requests to aggregated API servers.
     routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
     api = RestApi(routes, gate, contact_problem)
 
     async def metrics() -> Metrics:
         collected = await server.metrics()
-        # If the master runs as several processes, `collected` already includes the REST metrics of all.
+        # `all_metrics` is set only if the master runs as several processes. `collected` then already includes
+        # the REST metrics of every process.
         is_single_process = server.all_metrics is None
         if is_single_process:
             api.add_metrics(collected)

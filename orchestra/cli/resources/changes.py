@@ -32,6 +32,7 @@ class ChangePrinter:
         self._dry_run: str = getattr(options, "dry_run", "none")
         self._output: OutputFormat = parse_output_format(
             getattr(options, "output", ""),
+            # Whether the printed objects include metadata.managedFields.
             managed_fields=getattr(options, "show_managed_fields", False),
             allowed=_ALLOWED_FORMATS,
         )

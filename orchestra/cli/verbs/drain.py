@@ -30,7 +30,7 @@ def _replacement_wait_seconds(session: Session) -> float | None:
 
 def _drain_options(session: Session) -> DrainOptions:
     flags = session.options
-    # Do not wait for a terminating pod whose deletionTimestamp is more than this far in the past.
+    # Do not wait for a pod whose deletionTimestamp is more than this far in the past. 0 turns that off.
     overdue_ns = flags.skip_wait_for_delete_timeout * NS_PER_SECOND
     return DrainOptions(
         force=flags.force,

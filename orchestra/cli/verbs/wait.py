@@ -72,7 +72,7 @@ def parse_condition(text: str) -> Callable[[ApiObject], bool]:
         end = rest.rfind("}")
         if not rest.startswith("{") or end < 0 or rest[end + 1 : end + 2] not in ("", "="):
             raise UsageError("jsonpath wait format must be --for=jsonpath='{.status.readyReplicas}'=3")
-        # `manifest` converts an object to plain JSON data, in which `find_path` looks up the parsed JSONPath.
+        # `relaxed_path` parses a JSONPath. `find_path` looks it up in the plain JSON that `manifest` returns.
         parsed_path = relaxed_path(rest[: end + 1])
         has_expected_value = end + 1 < len(rest)
         wanted = rest[end + 2 :]
@@ -112,7 +112,10 @@ def _is_status_current(obj: ApiObject) -> bool:
 
 
 async def _wait_for_object(session: Session, kind: Kind, namespace: str, name: str, wanted: str) -> str:
-    """Waits until one object meets `wanted`, the value of --for. Returns `KIND/NAME condition met`."""
+    """Waits until one object meets `wanted`, the value of --for. Returns `KIND/NAME condition met`.
+
+    `request_namespace` replaces the namespace with "" if the kind is cluster-scoped.
+    """
     if wanted == "create":
         obj = await watch_object_until(
             session.client, kind, request_namespace(kind, namespace), name, lambda found: found is not None
@@ -212,10 +215,13 @@ async def _wait(session: Session) -> int:
 async def _find_targets(
     session: Session, wanted: str, timeout_seconds: float
 ) -> tuple[FoundObjects, list[tuple[Kind, str, str]]]:
-    """Returns the existing objects to wait for, and for --for=create each awaited kind, namespace and name.
+    """Returns two groups of objects to wait for: those that were fetched, and those known only by name.
 
-    For --for=create with a selector, it waits until an object matches. `find` fetches the objects that the
-    command line selects. With `custom=True`, these may be custom resources as well as built-in ones.
+    The second group is for --for=create, and has a (kind, namespace, name) for each object. If that flag is
+    used with a selector instead of names, this function waits until an object matches.
+
+    `find` fetches the objects that the command line selects, including custom resources with `custom=True`.
+    It collects the errors of failed requests, which `raise_failures` then raises.
     """
     if wanted == "create" and session.arguments:
         selection = await select_with_custom_kinds(session, session.arguments)

@@ -10,7 +10,8 @@ state BAD means that an object needs attention, and BUSY that it is making progr
 The summary includes problems, which have two more sources besides BAD items:
 
 - "Findings" are faults of the masters (the control plane servers), nodes and volumes, each with a remedy.
-  `publisher.machines` has those of nodes and volumes, and also the ready nodes' total allocatable resources.
+  `publisher.machines` summarizes the nodes and volumes: their findings, and the ready nodes' total
+  allocatable resources.
 - Periodic checks test whether requests can get through each Ingress, Gateway, HTTPRoute, GRPCRoute and
   Service. The code calls an object of these five kinds a "site".
 
@@ -51,7 +52,8 @@ WINDOW_MAX: Final = 200
 PROBLEMS_DEFAULT: Final = 20
 PROBLEMS_MAX: Final = 200
 _SEARCH_CHARS_MAX: Final = 253
-# By default, the summary names at most this many problems each of nodes, applications and volumes.
+# The summary names at most this many BAD nodes, and this many findings of volumes. The same limit applies to
+# BAD applications, unless the request sets `problems`.
 _PROBLEMS_PER_LIST: Final = 6
 # The kinds that the lists are built from.
 _SHOWN_KINDS: Final[tuple[Kind, ...]] = (
@@ -88,10 +90,10 @@ async def overview(
     namespace = request.application.namespace or request.namespace
     listable: set[Kind] = {kind for kind in _SHOWN_KINDS if await permissions.may_list(kind, namespace)}
     sees_all_pods = await permissions.may_list(kinds.POD)
-    # MEMBERS is the permission to list the masters.
+    # MEMBERS is the permission to list the masters, which RBAC rules call "members".
     sees_masters = await permissions.has(MEMBERS)
-    # `hidden` names the resources that were denied so far. The summary tells the caller that it omits them.
-    # It is read before the checks below, so that it does not name Gateways, which most clusters do not use.
+    # `hidden` names the resources whose checks were denied so far, which the summary reports as omitted. Read
+    # it before the checks below: most clusters have no Gateways, so reporting them as omitted would be noise.
     hidden = permissions.hidden
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await permissions.has(each) for each in routing])
@@ -110,9 +112,9 @@ async def overview(
             update = viewer.update()
             # The publisher adds up the overview's CPU time in `spent_seconds`, and slows down its updates if
             # that is high. A caller's first update is large, and is not counted.
-            if viewer.has_begun:
+            if viewer.has_built_first_update:
                 publisher.spent_seconds += time.thread_time() - began
-            viewer.has_begun = True
+            viewer.has_built_first_update = True
             if update.ListFields():
                 # This is when the publisher last published its state, in seconds since the epoch.
                 update.now = publisher.now
@@ -196,12 +198,12 @@ class _Viewer:
         self._listable = listable
         self._sees_masters = sees_masters
         self._hidden = hidden
-        # Whether the first update has been built.
-        self.has_begun = False
+        self.has_built_first_update = False
         self._summary: pb.Summary | None = None
         # `publisher.usage_version` when the nodes' resource usage was last sent. It grows with each refresh.
         self._usage_version = -1
         self._granted = granted
+        # The request's limit on the number of problems in the summary, or 0 for the default limits.
         self._problems_max = request.problems
         # The permissions and request fields that the summary depends on. Viewers with the same key share one
         # summary, which the publisher drops when the cluster's state changes.

@@ -6,8 +6,8 @@ image.
 
 A backup has two parts. The first is a snapshot of the cluster's key-value store. Its keys under PREFIX hold
 an `ImageRecord` for each blob, manifest and tag, whose `digest` names a piece (for a tag, its manifest). The
-second part is a ZIP archive, the `Annex`. Each piece is saved there as a file (an "item") whose name is
-BACKUP_ITEM_PREFIX plus the digest.
+second part is a ZIP archive, the `Annex`, whose entries are called "items". It has one item for each piece,
+named BACKUP_ITEM_PREFIX plus the digest.
 """
 
 from collections.abc import Iterator

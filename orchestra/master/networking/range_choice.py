@@ -17,10 +17,10 @@ from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 # The flags for the two kinds of range. They also identify the kind in the functions below.
 _PODS = "--pod-cidr"
 _SERVICES = "--service-cidr"
-# The shortest prefix length to which a default pod range may grow, by IP version. An IPv4 /10 holds 16,384
+# The shortest prefix length of a growth limit, by IP version. For example, an IPv4 /10 holds 16,384
 # node subnets of /24, and an IPv6 /48 holds 65,536 of /64.
 _WIDEST = {4: 10, 6: 48}
-# A default pod range is preferred if it can grow to this many addresses, which are enough for 8,192 nodes.
+# A candidate pod range is preferred if it can grow to this many addresses, which are enough for 8,192 nodes.
 _PREFERRED_GROWTH_ADDRESSES = 1 << 21
 
 
@@ -64,15 +64,15 @@ def choose(
         raise OrchestraError(
             f"{why}, which pods could not reach: choose another range, or leave the flag out"
         )
-    # Each range that is in use, with a description for messages.
+    # The networks that a candidate range must not overlap, each with a description for messages.
     used = {route.network: _route_text(route) for route in routes}
     used |= dict.fromkeys(reserved, "a range of another cluster on this machine")
     own = (*requested.pods, *requested.services, *pool_networks(requested.pool))
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in requested.pods or requested.services] or versions
     notes: list[str] = []
-    # The networks into which a pod range must never grow. An "agent route" is no obstacle: it leads to
-    # Orchestra's own pods, through a network interface that the node agent (the kubelet) has created.
+    # The networks that the growth limit of a pod range must avoid. "Agent routes" are left out: they lead
+    # to Orchestra's own pods, through a network interface that the node agent (the kubelet) has created.
     obstacles = [*(route.network for route in routes if not route.is_agent_route), *own]
     pods = requested.pods or tuple(
         _first_free_range(_PODS, each, used, notes, obstacles) for each in versions

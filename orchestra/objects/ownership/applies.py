@@ -51,9 +51,9 @@ def validate_configuration(form: VersionForm, body: Any) -> dict[str, Any]:
     """
     if not isinstance(body, dict):
         raise BadRequest("error decoding YAML: the configuration to apply is not an object")
-    declared = str(body.get("apiVersion") or ""), str(body.get("kind") or "")
-    if declared != (form.api_version, form.kind):
-        raise BadRequest(_escape_surrogates(f"invalid object type: {_format_type(*declared)}"))
+    body_type = str(body.get("apiVersion") or ""), str(body.get("kind") or "")
+    if body_type != (form.api_version, form.kind):
+        raise BadRequest(_escape_surrogates(f"invalid object type: {_format_type(*body_type)}"))
     metadata = body.get("metadata")
     if not isinstance(metadata, dict):
         metadata = {}
@@ -62,7 +62,9 @@ def validate_configuration(form: VersionForm, body: Any) -> dict[str, Any]:
     config = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
     errors = list(islice(schema_errors(layout_in(form), config), _LISTED_MAX))
     if errors:
-        subject = f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}; {_format_type(*declared)}"
+        subject = (
+            f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}; {_format_type(*body_type)}"
+        )
         why = errors[0] if len(errors) == 1 else "\n  ".join(["errors:", *errors])
         raise BadRequest(_escape_surrogates(f"failed to create typed patch object ({subject}): {why}"))
     return config
@@ -98,7 +100,7 @@ def apply_configuration(
     # The owner's API version is "", because a manager has a single Apply entry across all versions.
     owner = Owner(scope.manager, APPLY, "", scope.subresource)
     # Ignored fields are those that this request cannot write, such as the spec in a write of the status.
-    declared = scope.without_ignored(fields_of(layout, config))
+    applied = scope.without_ignored(fields_of(layout, config))
     value = merged(layout, before, config)
     # ORCHESTRA is the manager of `orchestra apply --server-side`. It takes over the fields of an earlier
     # client-side apply, and removes the last-applied-configuration annotation.
@@ -107,7 +109,7 @@ def apply_configuration(
     last = entries.get(owner)
     others = {other: entry for other, entry in entries.items() if other != owner}
     if last is not None:
-        value = _prune(scope, value, last, [ManagedEntry(form.api_version, declared), *others.values()])
+        value = _prune(scope, value, last, [ManagedEntry(form.api_version, applied), *others.values()])
     new = _to_stored_object(form, value)
 
     def compare(other: VersionForm) -> FieldChanges:
@@ -133,7 +135,7 @@ def apply_configuration(
         # Keeps an existing last-applied annotation current, so that kubectl can return to client-side apply.
         last_applied.update_annotation(form, new, config)
     # `ownable` drops the fields of the metadata that no manager can own, such as the name and the uid.
-    if fields := ownable(declared):
+    if fields := ownable(applied):
         # An apply that changes nothing keeps the entry's previous time, which is in seconds since the epoch.
         if value != before:
             seconds = scope.seconds
@@ -165,8 +167,8 @@ def _to_stored_object(form: VersionForm, value: Any) -> Any:
 def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[ManagedEntry]) -> Any:
     """Removes from the merged `value` the fields that the manager applied last time, and nobody owns now.
 
-    `last` is the manager's previous entry. `owners` has its new entry first, and then those of all other
-    managers. The steps follow `prune` in structured-merge-diff.
+    `last` is the manager's previous entry. `owners` has the entries whose fields must stay: first the
+    manager's new one, and then those of all other owners. The steps follow `prune` in structured-merge-diff.
     """
     if last.api_version == owners[0].api_version and not field_sets.difference(last.fields, owners[0].fields):
         return value
@@ -197,7 +199,8 @@ def _prune(scope: WriteScope, value: Any, last: ManagedEntry, owners: list[Manag
             removed = _missing_fields(other_layout, other_whole, _convert_json(rest, form, other))
             unowned = field_sets.difference(removed, with_parents(other_layout, owned))
             rest = _convert_json(without(other_layout, other_whole, unowned), other, form)
-    # `rest` may also lack fields that another API version cannot represent. So remove only given-up fields.
+    # The conversions above drop fields that another API version cannot represent, so `rest` may lack too
+    # much. Start from `whole` again, and remove only the fields that `rest` lacks and that are in `given_up`.
     result = without(layout, whole, field_sets.intersection(_missing_fields(layout, whole, rest), given_up))
     return _convert_json(result, form, scope.form)
 

@@ -11,7 +11,8 @@ from datetime import date
 from ipaddress import IPv6Address
 from typing import Final
 
-# These bound the work on untrusted input: a longer address is invalid, and a longer format name is unknown.
+# These bound the work on untrusted input. A longer IP or MAC address is invalid, and a longer format name is
+# unknown.
 _ADDRESS_CHARS_MAX: Final = 64
 _FORMAT_NAME_CHARS_MAX: Final = 31
 
@@ -52,9 +53,10 @@ def _is_duration(text: str) -> bool:
     """Accepts a Go duration, or any text that contains a number followed by a unit, such as `3 days`."""
     if re.fullmatch(r"[+-]?(?:0|(?:(?:\d++\.?\d*+|\.\d++)(?:ns|us|µs|μs|ms|s|m|h))++)", text, re.ASCII):
         return True
-    short = "ns|us|µs|ms|s|m|h|hr|d|w|wk"
-    long = "nano|micro|milli|sec|min|hour|day|week"
-    return re.search(rf"\d\s*+(?:(?:{short})(?![a-zµ])|{long})", text, re.ASCII | re.IGNORECASE) is not None
+    units = "ns|us|µs|ms|s|m|h|hr|d|w|wk"
+    # Any word that begins like this is a unit too, such as "seconds".
+    stems = "nano|micro|milli|sec|min|hour|day|week"
+    return re.search(rf"\d\s*+(?:(?:{units})(?![a-zµ])|{stems})", text, re.ASCII | re.IGNORECASE) is not None
 
 
 def _ip_bits(text: str, *, allow_leading_zeros: bool) -> int:

@@ -1,7 +1,7 @@
-"""The errors with which the key-value store refuses a request.
+"""The errors with which Orchestra's key-value store, a reimplementation of etcd, refuses a request.
 
-They depend only on the request and the replicated state, so every member of the Raft group raises the same
-one. Their messages begin with etcd's wording for the same error. Leases and alarms are those of etcd's API.
+They depend only on the request and the replicated state, so every member (replica) of the Raft group raises
+the same one. Their messages begin with etcd's wording for the same error. Leases and alarms work as in etcd.
 """
 
 from orchestra.base.errors import OrchestraError

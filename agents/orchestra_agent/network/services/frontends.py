@@ -7,8 +7,8 @@ and only as parsed addresses and numbers. This module does no I/O.
 
 A master is a control-plane server, which serves the Kubernetes API. A Service scales to zero if its workload
 is stopped when idle; the imported `service_may_sleep` tests for that. A `NetworkLayout` has the node's name,
-its address and topology zone, and its `families`, of which the first is the primary IP family. Each has the
-cluster's address ranges and the `gateway`, which is the node's own address in the pod network.
+its address and topology zone, and its IP `families`, the primary one first. Each family has the cluster's pod
+and Service ranges, and the `gateway`, which is the node's own address in the pod network.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -120,8 +120,8 @@ def frontends_of(
         chosen = endpoints_of(
             port, family_slices, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
-        # Orchestra can assign load balancer IPs from a pool, like MetalLB, and announce them by ARP or NDP.
-        # With the traffic policy Local, the announcing node is one that has a pod of the Service.
+        # Orchestra can assign load balancer IPs from a pool, like MetalLB. One node then announces the IP by
+        # ARP or NDP. With the traffic policy Local, that node is one that has a pod of the Service.
         is_announced = rank is Rank.LOAD_BALANCER and not spec.loadBalancerClass and layout.in_pool(ip)
         # A Service that has scaled to zero may start its pod on any node, so the traffic policy Local is
         # ignored. An announced address does not need that, because it moves to the new pod's node.
@@ -143,7 +143,7 @@ def frontends_of(
                 continue
             is_internal = rank is Rank.CLUSTER_IP
             if is_served_by_other_proxy(service):
-                # The Service has the label service.kubernetes.io/service-proxy-name or the like. Without an
+                # A label such as service-proxy-name exempts this Service from forwarding. Without an
                 # EXEMPT frontend, the nftables rule that rejects unknown cluster IPs would block its clients.
                 if is_internal:
                     frontends[frontend] = NatTarget(Rank.EXEMPT)
@@ -158,7 +158,10 @@ def frontends_of(
 
 
 def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarget]:
-    """Reserves the endpoints of the Service `kubernetes`, so that no other Service can take them over."""
+    """Returns frontends without NAT for the endpoints of the Service `kubernetes`, which are the masters.
+
+    Otherwise another Service could capture a master's traffic, by listing its address in externalIPs.
+    """
     frontends = {}
     for target in targets:
         for master in target.endpoints:

@@ -127,7 +127,7 @@ class ClientCall:
         if timeout is not None:
             self._deadline = asyncio.get_running_loop().call_later(max(0.0, timeout), self._expire)
 
-    # The channel and the connection call these.
+    # The public methods from here to `end` are for `Http2Channel` and `ClientConnection`.
 
     def connect_first(self, request: Any) -> None:
         """Begins the call once the channel is connected."""
@@ -161,6 +161,7 @@ class ClientCall:
         assert connection is not None
         if self._code is not None:
             return
+        # The connection may have begun to close while the call waited for a stream.
         if not connection.accepts_calls:
             self.end(Code.UNAVAILABLE, causes.CLOSED, sent=False)
             return
@@ -193,7 +194,8 @@ class ClientCall:
         self._wake()
         if len(connection.http2.streams) == 1:
             # The connection was idle, and the server may have closed it meanwhile. Flush only after the event
-            # loop has polled the socket. If it is closed, the call then fails unsent, and is safe to retry.
+            # loop has polled the socket. If it is closed, the call then fails before anything was written, so
+            # it is safe to retry.
             connection.flush_after_poll()
         else:
             connection.flush_soon()
@@ -233,8 +235,8 @@ class ClientCall:
             self._wake()
             return
         if self._response_headers is None:
-            # In gRPC's Trailers-Only response, the first block of headers is also the last.
-            # `first` makes the parser expect `:status` in it.
+            # In gRPC's Trailers-Only response, one block is both the headers and the trailers. `first=True`
+            # tells `Trailers` that no headers came before, so that the block must contain `:status`.
             self._response_headers = ResponseHeaders(block.fields)
             trailers = Trailers(block.fields, first=True)
         else:
@@ -362,7 +364,7 @@ class ClientCall:
             self.cancel()
             raise
 
-    # The code that has made the call uses these.
+    # The public methods from here on are for the application code that has made the call.
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._response().__await__()

@@ -24,7 +24,7 @@ class StreamChannel:
         self._send = send
         self._is_closed = False
         # The bytes that the client has sent. A `Pipe` is a buffer in memory. Its size limit is soft: `put`
-        # always succeeds, and it is up to the writer to wait while the pipe `is_full`.
+        # always succeeds, so `deliver` below has to wait while the pipe `is_full`.
         self.inbox = Pipe()
         # Set when the client has aborted the stream.
         self.reset = asyncio.Event()

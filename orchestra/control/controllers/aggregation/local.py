@@ -48,6 +48,7 @@ class LocalApisReconciler:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.rng)
         self._objects = context.objects
         self._api_services = context.informers.of(API_SERVICE)
+        # The controller's workers start only once this cache is synced.
         self.informers = (self._api_services,)
         self._api_services.subscribe(lambda old, new: self.queue.add(_ALL))
         # This listener is called whenever a CustomResourceDefinition adds, changes or removes a kind.
@@ -60,8 +61,8 @@ class LocalApisReconciler:
     async def reconcile(self, key: str) -> ReconcileResult:
         """Creates missing APIServices, and corrects or deletes the APIServices of custom groups."""
         objects = self._objects
-        # `objects.kinds` is the registry of all kinds. Wait until `defined` has loaded the latest
-        # CustomResourceDefinitions into it.
+        # `objects.defined` is the cache of CustomResourceDefinitions. Wait until it has added their latest
+        # kinds to the registry `objects.kinds`.
         await objects.defined.catch_up()
         # A resource here is one served API version of a kind, and its `stored` is the `Kind` it belongs to.
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)

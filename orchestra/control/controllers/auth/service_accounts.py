@@ -14,6 +14,7 @@ from orchestra.store.objects import ObjectStore
 
 async def create_default_account(objects: ObjectStore, namespace: str) -> None:
     """Creates the ServiceAccount `default`, unless it exists or the namespace is terminating or gone."""
+    # Creating an object in a terminating namespace raises Forbidden.
     with contextlib.suppress(AlreadyExists, Forbidden, NotFound):
         await objects.create(core.ServiceAccount(metadata=meta.ObjectMeta(name=DEFAULT, namespace=namespace)))
 

@@ -52,8 +52,8 @@ class Liveness:
     """The connection states of all nodes. Subscribers are called synchronously, so they must not block."""
 
     def __init__(self) -> None:
-        # When this master began to accept agents' connections. The server of the sessions sets it to None
-        # when it is created, and to the current time when it starts.
+        # When this master began to accept agents' connections. `control.agents` replaces the initial 0 with
+        # None, which means "not accepting yet", and later with the real time.
         self.opened_ns: int | None = 0
         # The last time at which a node connected that had not been connected to this leader before. The
         # nodes that have yet to connect then get more time, because many connecting agents delay each other.
@@ -63,7 +63,7 @@ class Liveness:
         self.slack_ns = 0
         # An agent that reaches no master for `ControllerSettings.node_lease_ms` kills its StatefulSet pods,
         # so that they can safely be replaced on other nodes. In a large cluster, the leader lengthens that
-        # timeout. This is an upper bound on the added time, so controllers wait that much longer.
+        # timeout. This is an upper bound on the added time. Controllers add it to their wait for those kills.
         self.lease_extension_ns = 0
         # Whether all masters had been shut down cleanly before this master became the leader. If so, a node
         # that has not connected yet was probably shut down with them, and has not crashed.

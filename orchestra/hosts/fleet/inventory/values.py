@@ -94,7 +94,7 @@ def text_of(node: TreeNode, what: str) -> str:
 
 
 def name_of(node: TreeNode) -> str:
-    """Returns the name of a fleet or a node, which has to be a DNS subdomain."""
+    """Returns a scalar that names a fleet or a Kubernetes Node, and so has to be a DNS subdomain."""
     name = text_of(node, "name")
     # The checks in `names` return an error message, or None if the text is valid.
     if names.dns_subdomain(name):

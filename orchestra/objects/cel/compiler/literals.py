@@ -39,8 +39,8 @@ def literal_issues(tree: ExprNode) -> Iterator[Issue]:
         elif node.kind == "call" and node.name in _CONVERSIONS and node.args[0].kind == "const":
             try:
                 # Run the conversion now, only to see whether it fails. An `EvalRun` is the state of one
-                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` and `work`
-                # are two limits on how much it may compute.
+                # evaluation. This one has no variables (`slots`) and no compiled patterns. `cost` is its
+                # budget in Kubernetes' cost units, and `work` is Orchestra's own limit on time and memory.
                 run = EvalRun(slots=[], cost=CALL_COST_MAX, work=CALL_COST_MAX, patterns={})
                 node.overloads[0].function(run, node.args[0].value)
             except EvalError as error:

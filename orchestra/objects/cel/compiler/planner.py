@@ -5,9 +5,9 @@ of the evaluation (`run`) and returns the node's value. Variables live in number
 "fold" is the loop to which a macro such as `all` or `map` expands; `tree.py` describes the kinds of nodes.
 
 An evaluation has two budgets, and fails when either runs out: "cost" is counted as in Kubernetes, and "work"
-is Orchestra's additional measure of time and memory (see `budget.py`). For speed, a step does not subtract
-its own fixed cost. The costs of nodes that always run together, such as one branch of `?:` or the body of a
-loop, are added up at compile time, and subtracted ("charged") in one operation each time that they run.
+is Orchestra's additional measure of time and memory (see `budget.py`). Most nodes have a fixed cost, known at
+compile time. For speed, the fixed costs of nodes that always run together, such as one branch of `?:` or the
+body of a loop, are added up, and subtracted ("charged") in one operation each time that they run.
 
 NONE is CEL's empty optional, and ABSENT stands for a missing key or value. `kind_of` returns the name of a
 value's CEL type. `get_element` implements `container[key]` and `container.key`; if the container is an
@@ -44,7 +44,7 @@ class _Planned(NamedTuple):
 class ExecutionPlan(NamedTuple):
     """A compiled expression, and the slots that its EvalRun needs."""
 
-    # The step of the whole expression. Call it with an EvalRun to evaluate the expression.
+    # The step of the whole expression: `plan.run(eval_run)` returns the expression's value.
     run: Step
     # The declared variables that the expression uses. Their values go into the first slots, in this order.
     variables: dict[str, CelType]
@@ -152,6 +152,8 @@ class _Planner:
             # The update of `all` is `accumulator && predicate`, and that of `exists` has `||`.
             is_quantifier = update.is_call("_&&_") or update.is_call("_||_")
             body = self.plan(update.args[1] if is_quantifier else update)
+            # The condition is charged, but never run. Only `all` and `exists` stop early, and
+            # `_quantifier_step` does that itself.
             cost = self.plan(condition).cost + body.cost
             if is_quantifier:
                 # The cost of reading the accumulator, which `body` leaves out.
@@ -183,6 +185,7 @@ def _loop_iterations(
     source: Step, slots: list[int], cost: int, work: int
 ) -> Callable[[EvalRun], Iterable[None]]:
     """Returns a generator function that sets the loop's variables and charges each iteration."""
+    # The slots of the loop's one or two variables, as in `all(x, ...)` and `all(index, x, ...)`.
     first = slots[0]
     last = slots[-1]
 
@@ -250,14 +253,14 @@ def _accumulating_step(
 ) -> Step:
     """Returns the step of a fold that accumulates its result in `slot`, such as `map` or `filter`."""
 
-    def collector(run: EvalRun) -> Any:
+    def accumulate(run: EvalRun) -> Any:
         slots = run.slots
         slots[slot] = new_accumulator()
         for _ in iterations(run):
             slots[slot] = update(run)
         return result(run)
 
-    return collector
+    return accumulate
 
 
 def _select_step(operand: Step, name: str) -> Step:

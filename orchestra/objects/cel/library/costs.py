@@ -16,9 +16,10 @@ from orchestra.objects.cel.budget import EvalRun
 from orchestra.objects.cel.errors import EvalError
 from orchestra.objects.cel.library.overloads import Function
 
-# The costs of creating a list, of creating a map, and of `check()` in Kubernetes' CEL library `authorizer`.
+# The costs of creating a list and a map.
 LIST_COST: Final = 10
 MAP_COST: Final = 30
+# The cost of one authorization check, as in `authorizer.path('/healthz').check('get')`.
 CHECK_COST: Final = 350_000
 # The units of work for parsing a string such as a URL, in addition to those for its length.
 PARSING_WORK: Final = 20

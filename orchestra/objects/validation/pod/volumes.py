@@ -49,8 +49,8 @@ def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
-        # Orchestra 0.4.0 ran a pod with an invalid volume if no container mounted that volume. For such a
-        # volume, `validate_source` reports lenient errors for the rules that were added since.
+        # Orchestra 0.4.0 ran a pod with an invalid volume if no container mounted that volume. `ran_in_0_4`
+        # marks such a volume, so that `validate_source` uses `errors.lenient` for the rules added since.
         ran_in_0_4 = volume.name not in mounted
         if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             errors.duplicate(f"{item_path}.name", volume.name)
@@ -72,7 +72,7 @@ def validate_ephemeral_claims(errors: FieldErrors, pod: core.Pod) -> None:
     if not claim_names:
         return
     for index, volume in enumerate(pod.spec.volumes):
-        # This is POD-VOLUME for an ephemeral volume, `claimName` for a PVC volume, and otherwise "".
+        # The name of the volume's PVC, or "" if it has none. For an ephemeral volume it is `<pod>-<volume>`.
         name = claim_name(pod, volume)
         if volume.volumeSource.HasField("ephemeral"):
             if len(name) > names.SUBDOMAIN_LENGTH_MAX:
@@ -96,6 +96,7 @@ def _validate_pod_only_source(errors: FieldErrors, name: str, source: Any, path:
     elif name == "projected":
         _validate_projected(errors, source, path)
     elif name == "image":
+        # Checks that the policy is unset or one of PULL_POLICIES.
         errors.one_of(f"{path}.pullPolicy", source.pullPolicy, PULL_POLICIES)
     elif name == "emptyDir" and source.HasField("sizeLimit"):
         # Checks that it is a valid quantity, and not negative.

@@ -1,7 +1,8 @@
 """Compiles the routing rules of one host name into HAProxy map entries, backends and frontend rules.
 
-The rules come from Ingresses and Gateway API routes. A "front" is a port on which HAProxy listens. A "host"
-is one host name on a front, with its rules in order of precedence. This module does no I/O.
+The rules come from Ingresses and Gateway API routes. A "front" is a port on which HAProxy listens, and
+becomes one `frontend` section of its configuration. A "host" is one host name on a front, with its rules in
+order of precedence. This module does no I/O.
 
 HAProxy routes by look-ups in one map, because a map can be changed without a reload. Each host has a "level",
 a number for how specific its name is. HAProxy tries the levels in order, from exact names to the shortest
@@ -18,9 +19,9 @@ An entry's value, its "target", is one of these. Words in capitals are placehold
 CHAIN is the level and a hash of the chain's conditions. HOSTHASH is a hash of `HOST:FRONT.LEVEL`.
 
 A chain is a list of conditional rules in the frontend, of which the first that matches wins. It is needed for
-matches that a map cannot express: patterns (regular expressions), methods, headers and query parameters. A
-path leads to a chain only if the first rule that can match it has such conditions. Hosts with the same
-conditions share one chain. The variable txn.to holds a request's current target.
+matches that a map cannot express: patterns (regular expressions), methods, headers and query parameters. The
+target of a path is a chain only if the first rule that can match the path has such conditions. Hosts with the
+same conditions share one chain. The variable txn.to holds a request's current target.
 
 A "test" is one condition in HAProxy's ACL syntax. `path_tests` returns those for a rule's path, and
 `other_tests` those for its method, headers and query parameters. A rule is "unservable" if HAProxy cannot
@@ -62,7 +63,7 @@ WEIGHT_RANGE: Final = 10_000
 # The longest path that is matched against patterns. The time of a match can grow with the square of the
 # path's length, and HAProxy's process aborts when one request blocks it for two seconds.
 _MATCHED_BYTES_MAX: Final = 4096
-# A valid host name, a wildcard, or the empty name.
+# A valid host name, a wildcard, or "", which is the name of the host that matches all requests.
 HOST_NAME_PATTERN: Final = re.compile(r"(\*\.)?[-a-z0-9_]{1,253}(\.[-a-z0-9_]{1,253}){0,126}|")
 
 # A part of a frontend's configuration: (the frontend's name from `front_id`, the level, the lines). If the
@@ -89,9 +90,9 @@ class HostPlan:
 class _Rule(NamedTuple):
     """A compiled routing rule."""
 
-    # The "path key", with which its map entry ends: "PATH/" for a prefix, "PATH?" for an exact path, and "/"
-    # for a pattern.
-    key: str
+    # The end of its map entry: "PATH/" for a prefix, and "PATH?" for an exact path. A pattern has "/", the
+    # prefix of all paths, and leaves the matching to its ACLs.
+    path_key: str
     # Whether the path key alone does not decide a match, so that the rule needs a chain.
     is_conditional: bool
     # The lines that define its ACLs, by their names.
@@ -136,7 +137,7 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
     if host.ends_search:
         # A Gateway has a listener for this host name. A request that matches none of its rules then gets 404,
         # instead of being matched against the rules of a wildcard host.
-        rules.append(_Rule(key="/", is_conditional=False, acls={}, target=backends.NOT_FOUND.key))
+        rules.append(_Rule(path_key="/", is_conditional=False, acls={}, target=backends.NOT_FOUND.key))
 
     frontend = front_id(front.name)
     level = _level(host)
@@ -180,9 +181,9 @@ def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
     first: dict[str, int] = {}
     first_unconditional: dict[str, int] = {}
     for number, rule in enumerate(rules):
-        first.setdefault(rule.key, number)
+        first.setdefault(rule.path_key, number)
         if not rule.is_conditional:
-            first_unconditional.setdefault(rule.key, number)
+            first_unconditional.setdefault(rule.path_key, number)
     direct: dict[str, str] = {}
     # By path key: the index after which rules with that key can never apply, and are left out of the chain.
     # They cannot apply because each request that they match has already matched a rule without conditions.
@@ -195,7 +196,7 @@ def _resolve_targets(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
             last = min(first_unconditional.get(each, len(rules)) for each in covering)
             for each in covering:
                 last_needed[each] = max(last_needed.get(each, 0), last)
-    return direct, [rule for number, rule in enumerate(rules) if number <= last_needed.get(rule.key, -1)]
+    return direct, [rule for number, rule in enumerate(rules) if number <= last_needed.get(rule.path_key, -1)]
 
 
 def _covering_keys(key: str) -> Iterator[str]:
