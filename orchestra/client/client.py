@@ -151,7 +151,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
 
         labels, fields: selectors, as in `app=web` and `status.phase=Running`.
         limit: returns one page of at most this many objects, with a token that `continue_` takes to read the
-        next page. 0 reads all pages.
+            next page. 0 reads all pages.
         Raises: Expired for a token that is too old.
         """
         request = api.ListRequest(
@@ -208,9 +208,9 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         """Yields every change: `async for event in client.watch("pods", "default")`.
 
         revision: starts after this revision, usually a list's. With None, the watch first yields ADDED for
-        all existing objects.
+            all existing objects.
         bookmarks: also yields BOOKMARK events, which have no object and report the revision that the watch
-        has reached. The first bookmark marks the end of the existing objects.
+            has reached. Without `revision`, the first bookmark follows the last of the initial ADDED events.
         """
         request = api.WatchRequest(
             **kind_fields(kind),
@@ -256,7 +256,6 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        # A patched CRD is recorded in `_definitions`. The object is returned unchanged.
         return self._remember_if_definition(from_envelope(answer, kind), dry_run)
 
     async def delete(
@@ -409,7 +408,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         An application is a workload, such as a Deployment, or a pod that belongs to no workload.
 
         namespace: "" means all namespaces.
-        problems: how many descriptions of what is wrong to include, the worst first; up to 200.
+        problems: how many descriptions of what is wrong to include, the worst first; up to 200. 0 means 20.
         Raises: NotSupported if the masters are older than 0.5.0.
         """
         from orchestra.client.calls import insight

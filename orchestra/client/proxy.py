@@ -1,8 +1,8 @@
 """Sends one HTTP request to a pod or a Service, like Kubernetes' `proxy` subresource.
 
 The request is tunneled through the API server as a port-forward, so the caller needs no network route to
-pods. `client.connect` opens the tunnel, a two-way gRPC stream (an `Exchange`), each of whose messages carries
-at most PIECE_BYTES of data.
+pods. `client.connect` opens the tunnel, an `Exchange`, which is a two-way gRPC stream. PIECE_BYTES is the
+most data that one message of that stream carries.
 """
 
 import asyncio

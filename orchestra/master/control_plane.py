@@ -51,9 +51,9 @@ log = get_logger("control-plane")
 
 T = TypeVar("T")
 
-# On standby no worker empties the controllers' queues, so the keys of deleted objects pile up in them. The
-# control plane is replaced when the queues hold more keys than STALE_KEYS_MAX, plus _KEYS_PER_OBJECT for each
-# cached object.
+# The controllers' work queues hold the keys (names) of objects to reconcile. On standby no worker empties
+# them, so the keys of deleted objects pile up. The control plane is replaced when the queues hold more keys
+# than STALE_KEYS_MAX, plus _KEYS_PER_OBJECT for each cached object.
 STALE_KEYS_MAX: Final = 20_000
 _KEYS_PER_OBJECT: Final = 4
 _CHECK_EVERY_DELETIONS: Final = 256
@@ -94,7 +94,7 @@ class ControlPlane:
         # Whether the masters create the default ServiceCIDR, which holds the cluster's address ranges.
         self._needs_ranges = settings.default_objects
         self.informers = Informers(self.objects, self._report_unreadable)
-        # Tracks which nodes have a connected agent, and which are lost.
+        # Tracks which nodes' agents are connected, and since when.
         self.liveness = Liveness()
         self.recorder = EventRecorder(self.objects, "master", host=name)
         self.scheduler = Scheduler(
@@ -163,15 +163,15 @@ class ControlPlane:
         supervisor.forget("scheduler-view")
 
     async def _prepare_for_pods(self) -> None:
-        """Waits until the caches of all other built-in kinds are full. The pod informer lists only then.
+        """Waits until all other built-in kinds are cached. The pod informer awaits this before it lists.
 
-        So the event handlers find each pod's node and owner already cached, which saves them work.
+        So the pods' event handlers find each pod's node and owner already cached, which saves them work.
         """
         for informer in self.informers:
             if informer.kind.is_built_in and informer.kind is not POD:
                 await informer.synced.wait()
         for controller in self.controllers.controllers:
-            # Queues the keys of the controller's cached objects.
+            # Queues the keys of the controller's cached objects now, so that a takeover need not do it.
             await controller.prepare()
 
     def _count_deletion(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -185,13 +185,13 @@ class ControlPlane:
     async def catch_up(self, term: LeaderTerm) -> None:
         """Begins a term. Returns once the caches contain everything that earlier leaders have written."""
         # Stop merging changes of pods, and deliver those that were held back. They were written under the
-        # previous leader, so the handlers must get them while this control plane is still on standby.
+        # previous leader, and once the guards are set, handlers would take them for changes of this term.
         self.informers.of(POD).set_coalescing(is_on=False)
         await self.informers.of(POD).catch_up(self.objects.store.revision)
         self.objects.guarded_store.guards = tuple(term.guards)
         revision = await self._retry(self.objects.newest_revision, "the newest revision")
-        # Each node holds a lease (not a Lease object): a promise that its StatefulSet pods will not be
-        # replaced for some time. This leader must honor the leases that earlier leaders have granted, so it
+        # The leader grants each node a lease (not a Lease object), during which it does not replace the
+        # node's StatefulSet pods. This leader must honor the leases that earlier leaders have granted, so it
         # reads from the store how long those may last.
         await self._retry(self.hub.lease_extension.load, "the duration of node leases")
         for informer in self.informers:
@@ -205,7 +205,7 @@ class ControlPlane:
     async def run(self, supervisor: Supervisor, agents: AgentsEndpoint, cluster: str = "") -> None:
         """Starts the workers after catch_up(), and runs until cancelled. The caller stops the supervisor.
 
-        `cluster` is the cluster id, which changes with each restore from a backup, or "" if there is none.
+        `cluster` is the cluster id, as `LeaderRunner` describes it.
         """
         supervisor.start("namespaces", self._ensure_namespaces)
         supervisor.forget("namespaces")
@@ -233,7 +233,7 @@ class ControlPlane:
             agents.stop_agents()
 
     def stop(self) -> None:
-        """Stops the work that event handlers have started. Call it after the supervisor has stopped."""
+        """Ends the hub's sessions and background work. Call it after the supervisor has stopped."""
         self.hub.stop()
 
     async def release(self) -> None:
@@ -287,7 +287,7 @@ class LeaderRunner:
     - `authority` signs approved CertificateSigningRequests.
     - `leader_tasks` starts further tasks that only the leader runs.
     - `maintenance` starts node maintenance, such as reboots and the rebalancing of pods.
-    - `cluster` returns the id of the store's cluster, which changes with a restore from a backup.
+    - `cluster` returns the cluster id, which changes with each restore from a backup, or "" if there is none.
     - `consume_planned_stop` returns whether this is the first term after a graceful stop of all masters. A
       node that has not reconnected yet is then assumed to be shut down rather than crashed. This keeps its
       volumes from being replaced by their copies on other nodes, which may be older.

@@ -1,7 +1,7 @@
 """Checks the syntax of names, label keys and values, paths and ports.
 
-Each check is named after the syntax that it checks. It returns an error message in Kubernetes' wording, or
-None if the value is valid. The API server checks objects with them, and the command line checks its flags.
+Each check is named after the syntax that it checks. It returns an error message, mostly in Kubernetes' words,
+or None if the value is valid. The API server uses them for objects, and the command line for its flags.
 
 Source: Kubernetes, apimachinery/pkg/util/validation and api/validate/content.
 """
@@ -194,7 +194,7 @@ def label_value(text: str) -> str | None:
     return None if _LABEL_VALUE.fullmatch(text) else _LABEL_VALUE_ERROR
 
 
-# The labels in Kubernetes' domains that a kubelet may set on its node. It may also set any label under
+# The labels under kubernetes.io that a kubelet may set on its node. It may also set any label under
 # kubelet.kubernetes.io and node.kubernetes.io.
 _KUBELET_LABELS = frozenset(
     (
@@ -209,7 +209,7 @@ _KUBELET_LABELS = frozenset(
 def is_restricted_node_label(key: str) -> bool:
     """Whether only an administrator may add, change or remove this label of a node.
 
-    These are the labels in Kubernetes' domains that a kubelet may not set, and PROXY_LABEL.
+    These are the labels under kubernetes.io and k8s.io that a kubelet may not set, and PROXY_LABEL.
     """
     domain = f".{key.rpartition('/')[0]}"
     if key in _KUBELET_LABELS or domain.endswith((".kubelet.kubernetes.io", ".node.kubernetes.io")):
@@ -224,7 +224,7 @@ def self_assigned_node_label(key: str) -> str | None:
     could attract sensitive pods, or the ingress proxy and with it the Ingresses' TLS keys.
 
     It accepts the other labels for which `is_restricted_node_label` is true, so that an agent that was
-    configured with one in an earlier release can still register. The control plane leaves them off the Node.
+    configured with one in an earlier release can still register. Its Node then does not get that label.
     """
     if key == PROXY_LABEL or f".{key.rpartition('/')[0]}".endswith(".node-restriction.kubernetes.io"):
         return f'a node cannot give itself the label "{key[:128]}": set it with `orchestra label node`'

@@ -43,7 +43,7 @@ _EVERY = lazy_pattern(rf"@every ([-+]?)(0|(?:{_DURATION_PART.pattern})+)", re.AS
 _ZONE = lazy_pattern(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 _SCHEDULE_CHARS_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
-# This time is in the year 8307. It keeps the search for a match within the years that datetime knows.
+# A timestamp in the year 8307. No search starts later, because datetime ends with the year 9999.
 _SECONDS_MAX = 200_000_000_000
 # Weekdays and dates repeat after 28 years.
 _SEARCH_YEARS = 28
@@ -51,7 +51,7 @@ _SEARCH_YEARS = 28
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The times that five cron fields match or, for `@every`, the timestamps that `interval` divides.
+    """The times that five cron fields match or, for `@every`, timestamps that are multiples of `interval`.
 
     A schedule with neither fields nor an interval never fires.
 
@@ -203,7 +203,7 @@ def _normalize_fields(minute: str, hour: str, day: str, month: str, weekday: str
     # In Kubernetes, `1/2` means `1-6/2`. cronsim would go on to day 7, which is Sunday again.
     weekday = re.sub(r"(^|,)([0-6]|[A-Za-z]{3})/", r"\1\2-6/", _normalize_days(weekday, "0-6") or weekday)
     try:
-        # Check the day and the month separately, so that 31 February is not reported as an error.
+        # Check the day and the month separately. cronsim rejects 31 February, but Kubernetes accepts it.
         CronSim(f"{minute} {hour} {day} * {weekday}", _EPOCH)
         CronSim(f"* * * {month} *", _EPOCH)
     except CronSimError as problem:

@@ -71,7 +71,7 @@ class _Pull:
         self.local_id = local.image.id if local else ""
         # The progress callback of each caller that waits for this pull.
         self.callers: list[Progress] = []
-        # The base names of the store's files and folders that must not be removed while the pull runs.
+        # The files and folders that must not be removed while the pull runs, named as in a record's `parts`.
         self.parts = [local.folder.name] if local else []
 
 
@@ -83,7 +83,7 @@ class NodeImages:
     """The node's store of images, which implements `contract.Images`.
 
     `registries` is the path of the node's file with registry mirrors and credentials. `masters` returns the
-    masters' addresses, and the TLS files for connecting to them (see `NodeIdentity.tls_files`).
+    masters' addresses, and the TLS settings for connecting to them, which are passed on to the puller.
     """
 
     def __init__(
@@ -126,8 +126,8 @@ class NodeImages:
         """Loads the images that are on disk. Raises: OSError.
 
         `id_maps` are the uid and gid maps of a rootless node agent. Images that were unpacked with other maps
-        have the wrong file owners, and are discarded. None skips this check, which is right if the agent is
-        root, or if running containers may still use the images.
+        have the wrong file owners, and are discarded. Pass None to skip this check if the agent is root, or
+        if running containers may still use the images.
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
@@ -171,7 +171,8 @@ class NodeImages:
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
         problem = "is not present"
-        # `record.secrets` lists the digests of the accepted pull secrets. An entry "" means none is needed.
+        # `record.secrets` has the hashes of the pull secrets that the registry has accepted for this image.
+        # The entry "" means that no secret is needed.
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
             record = None
             problem = "was pulled with a secret that this pod lacks, and cannot be used"
@@ -321,8 +322,8 @@ class NodeImages:
         """Removes unused images after a pull has filled the disk. Returns whether any image was removed.
 
         The size that the pull needs is unknown. So each call removes images until twice as many bytes are
-        available as before, and `_pull` then retries. If all unused images together are too small for that,
-        none is removed, unless the disk has run out of inodes.
+        available as before, and `_pull` then retries. If removing all unused images could not double the
+        available bytes, none is removed, unless the disk has run out of inodes.
         """
         budget = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
         # This is what may still be used before the disk reaches the eviction thresholds.
@@ -388,7 +389,7 @@ class NodeImages:
         # The masters could not be asked. The tag stays outdated, so the next container asks again.
         if present is not None and "unanswered" in found:
             return present
-        # The masters have no usable image of this name, so the local image counts as current again.
+        # The masters' registry offers no replacement, so the local image counts as current again.
         if present is not None and "id" not in found:
             self._set_name(present, str(pull.reference), pull.number)
             return present

@@ -56,6 +56,7 @@ def default_profile(agent: str, *, has_abi: bool) -> str:
         f"ptrace peer={DEFAULT_APPARMOR_PROFILE}", "ptrace (readby, tracedby)",
         f"signal peer={DEFAULT_APPARMOR_PROFILE}",
         *(f'signal (receive) peer="{sender}"' for sender in sorted({"unconfined", agent})),
+        # The letters stand for read (r), write (w), lock (k), link (l) and execute (x).
         *(f"deny {path} wkl" for path in read_only),
         *(f"deny {path} rwklx" for path in hidden),
     )  # fmt: skip

@@ -1,7 +1,8 @@
 """Prints the progress of `orchestra up`, and stops its local cluster at the end.
 
-`orchestra up` runs a whole cluster on this machine, as child processes. `up.py` starts the cluster, and
-`up_resume.py` continues the command after a signal or a child's exit. Both use this file.
+`orchestra up` runs a whole cluster on this machine, as child processes. `up.py` starts the cluster. While the
+command is idle, it execs a tiny program to save memory, which execs `up_resume.py` when there is work again.
+`up.py` and `up_resume.py` both use this file.
 """
 
 import os
@@ -53,7 +54,7 @@ async def run_and_report(
 ) -> int:
     """Runs the cluster until `work` ends, then stops it and prints the outcome. Returns the exit code.
 
-    `work` gets an `HAProxyProvider`. It downloads HAProxy, which serves Ingresses, if the machine has none.
+    `work` gets an `HAProxyProvider`, which downloads HAProxy if Ingresses need it and the machine lacks it.
     """
     failed = False
     try:

@@ -89,7 +89,7 @@ class ResumableCluster(LocalCluster):
     def descriptors(self) -> list[int]:
         """Returns the file descriptors of the locks and pipes that `state` refers to."""
         assert self._block is not None
-        # A member's `stdin` is this process's end of the pipe to its standard input, or -1.
+        # A member exits when the pipe to its standard input closes. `stdin` is our end of that pipe, or -1.
         held = [self._lock, self._block.lock.fileno(), *(member.stdin for member in self.members())]
         return [descriptor for descriptor in held if descriptor >= 0]
 
@@ -109,7 +109,8 @@ class ResumableCluster(LocalCluster):
         cluster.server = ",".join(cluster.servers.values())
         cluster._lock = state["lock"]
         cluster._block = AddressBlock(state["block"], socket.socket(fileno=state["block_lock"]))
-        # `adopted` takes over a running child. *_RESTART_MS are the first and the longest delay of a restart.
+        # `adopted` takes over a running child. Each *_RESTART_MS is a restart backoff: (first, longest)
+        # delay.
         for master in state["masters"]:
             cluster.masters[master["name"]] = LocalProcess.adopted(master, MASTER_RESTART_MS)
         for agent in state["agents"]:

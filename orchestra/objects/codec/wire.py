@@ -13,13 +13,13 @@ from orchestra.base.varint import read_varint, varint
 
 M = TypeVar("M", bound=Message)
 
-# Repairing strings runs in Python, which is slow, so it is limited to this many fields and levels.
+# `from_wire` repairs strings in Python, which is slow, so it gives up beyond this many fields or levels.
 FIELDS_MAX = 50_000
 DEPTH_MAX = 64
-# Protobuf's parser accepts no deeper message.
+# The depth limit of `count_values`. Protobuf's own parser accepts no deeper message either.
 _COUNTED_DEPTH_MAX = 100
-# A decoded message takes memory for each field that its type declares, set or not. So in a nested message,
-# this many declared fields count as one more value.
+# A decoded message takes memory for each field that its type declares, set or not. So for a nested message,
+# `count_values` adds one value for every 11 declared fields.
 _FIELDS_PER_VALUE = 11
 # The names of the protobuf fields that hold JSON text, as in Kubernetes' RawExtension.
 _JSON_FIELDS = ("raw", "Raw")

@@ -11,7 +11,8 @@ _NAMES_MAX = 4
 class Finding:
     """A fault and its remedy.
 
-    `problem` and `remedy` begin in lower case and have no full stop; str() joins them as sentences.
+    `problem` and `remedy` are texts for the user. They begin in lower case and have no full stop, and str()
+    joins them as sentences.
     """
 
     problem: str

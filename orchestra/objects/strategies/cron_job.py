@@ -57,7 +57,7 @@ _NAME_LENGTH_MAX = 52
 class CronJobStrategy(Strategy[batch.CronJob]):
     """The strategy for CronJobs."""
 
-    # This text is part of the warning that a user gets for creating a CronJob whose name is not a DNS label.
+    # A name that is not a DNS label causes the warning "this is used in Pod names and hostnames, ...".
     name_is_used_in = "Pod names and hostnames"
     docs = DOCS
     columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")
@@ -125,7 +125,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         ]
 
     def describe(self, out: Description, obj: batch.CronJob, related: Sequence[ApiObject]) -> None:
-        """Writes the text of the `describe` command. It shows no other objects, and so ignores `related`."""
+        """Writes the text of the `describe` command."""
         from orchestra.objects.printers.containers import describe_template
 
         spec = obj.spec

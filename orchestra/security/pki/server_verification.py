@@ -38,6 +38,7 @@ def verify_server(chain: Sequence[bytes], trusted: Sequence[Certificate], host: 
         raise Untrusted(f"server sent certificate containing RSA key larger than {_RSA_BITS_MAX} bits")
     leaf, *intermediates = certificates
     verify(leaf, intermediates, trusted, host, now)
+    # `parse_certificate` leaves the key None if Go cannot verify signatures with its type.
     if leaf.public_key is None:
         raise Untrusted("server's certificate contains an unsupported type of public key")
     if 0 < _rsa_bits(leaf) < RSA_BITS_MIN:

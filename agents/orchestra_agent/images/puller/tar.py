@@ -3,8 +3,8 @@
 It supports the V7, ustar, pax and GNU formats, and that of the archiver `star`. A *fragment* is a region of a
 sparse file that has data.
 
-`unpacking.py` uses it. There is no I/O here. Python's tarfile is not safe for untrusted archives: it reads
-extended headers of any size into memory, and keeps every entry.
+`unpacking.py` uses this module, which does no I/O. Python's tarfile is not safe for untrusted archives: it
+reads extended headers of any size into memory, and keeps the headers of all entries there.
 
 Sources: POSIX, pax, "pax Interchange Format"; the manual of GNU tar, "Sparse Formats".
 """
@@ -30,6 +30,7 @@ _XATTR: Final = b"SCHILY.xattr."
 _SPARSE: Final = b"GNU.sparse."
 # `TarReader` counts this many pax records or fragments as one unit of work: one call of `count_work`.
 _RECORDS_PER_WORK_UNIT: Final = 16
+# `TarEntry.disk_bytes` assumes a file system with blocks of this size.
 _DISK_BLOCK_BYTES: Final = 4096
 
 

@@ -5,9 +5,9 @@ master (control plane server). The master then waits for a new agent instead of 
 spawner has no gRPC library, so the agent encodes the call in advance, as all the bytes that the client sends
 on one HTTP/2 connection.
 
-The notice is a call of the RPC `Attend`. The spawner keeps that call open until an agent is back. If the
-whole machine dies meanwhile, the master notices the lost connection. For old masters and spawners, the notice
-is instead a call of the RPC `Vouch`, which takes the same request but returns at once.
+The notice is a call of the RPC `Attend`. The spawner keeps that call open, for a limited time, until an agent
+is back. If the whole machine dies meanwhile, the master notices the lost connection. For old masters and
+spawners, the notice is instead a call of the RPC `Vouch`, which takes the same request but returns at once.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -66,7 +66,8 @@ class DeathNoticeUpdater:
         self._request = request.SerializeToString()
         # The longest time for which the spawner keeps an Attend call open.
         self._hold_s = float(request.restart_seconds)
-        # Whether the current notice is an Attend call, which the spawner keeps open, and not a Vouch call.
+        # Whether the current notice is an Attend call and not a Vouch call. When the agent shuts down, it
+        # reads this to tell the master whether to expect an Attend call.
         self.stays_open = False
 
     async def run(self) -> None:

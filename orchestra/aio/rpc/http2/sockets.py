@@ -20,7 +20,7 @@ from orchestra.base.system.portability import IS_LINUX
 _ADDRESS_UNAVAILABLE_ERRORS: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 # After this many unanswered TCP retransmissions or probes, the peer counts as gone. Losing one is normal.
 _UNANSWERED_MAX: Final = 2
-# With more than this in the socket's send queue, the connection counts as uploading.
+# A connection counts as uploading while its socket's send queue holds more than this many bytes.
 _UPLOAD_BYTES_MIN: Final = 4096
 
 
@@ -28,7 +28,7 @@ def connections_max() -> int:
     """Returns how many connections a server accepts: at most 30% of the limit on file descriptors.
 
     A control-plane process runs up to three gRPC servers: for Orchestra's API, for Raft, and for the etcd
-    API. Its write-ahead log needs file descriptors too.
+    API. Together they must leave some file descriptors for the process's files.
     """
     # Imported here because Windows lacks this module, and clients on Windows use the other functions.
     import resource
@@ -86,7 +86,7 @@ async def dial(host: str, port: int) -> socket.socket:
     attempts = [partial(_connected, *each) for each in await _addresses(host, port)]
     if len(attempts) == 1:
         return await attempts[0]()
-    _attempt_index, connected = await first_to_succeed(attempts, failures=(OSError,), discard=_close)
+    _attempt_index, connected = await first_to_succeed(attempts, failures=(OSError,), discard=_close_unused)
     return connected
 
 
@@ -138,7 +138,7 @@ async def _connected(family: int, address: Any) -> socket.socket:
     return dialled
 
 
-async def _close(unused: socket.socket) -> None:
+async def _close_unused(unused: socket.socket) -> None:
     unused.close()
 
 

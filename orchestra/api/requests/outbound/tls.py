@@ -30,7 +30,7 @@ class TlsClient:
     def __init__(self, server: ExtensionServer, client_certificate: Tls | None) -> None:
         self._client_certificate = client_certificate
         self._server = server
-        # The caBundle's certificates, without malformed ones. It is empty until the first connection.
+        # The well-formed certificates of the caBundle, which the first connection parses.
         self._trusted: Sequence[Certificate] = ()
 
     async def secure(self, stream: ByteStream) -> TlsTunnel:
@@ -97,6 +97,7 @@ def _context(trusts_system: bool, client_certificate: Tls | None) -> ssl.SSLCont
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.load_default_certs()
     else:
+        # `TlsClient.secure` verifies the server against its caBundle, unless verification is turned off.
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context

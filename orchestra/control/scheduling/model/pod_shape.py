@@ -22,7 +22,7 @@ from orchestra.objects.pods.resources import amount_of, pod_amounts
 from orchestra.pb import core
 
 SCHEDULER_NAME = "default-scheduler"
-# Requests that scores assume for a pod without requests, so that such pods spread too.
+# The requests that the score plugins assume for a pod without requests, so that such pods spread too.
 # Source: Kubernetes' DefaultMilliCPURequest and DefaultMemoryRequest.
 DEFAULT_CPU_MILLIS = 100
 DEFAULT_MEMORY_BYTES = 200 * 1024 * 1024
@@ -31,8 +31,8 @@ ANY_ADDRESS = "0.0.0.0"
 # The shape of a pod with a larger excerpt is not cached, so that the cache's memory stays bounded.
 _EXCERPT_BYTES_MAX = 8192
 # The cache is large because pods of thousands of templates may arrive interleaved, as after a loss of nodes.
-_SHAPES_KEPT = 8192
-# An invalid namespace name, so that no pod affinity term that lists namespaces matches a shape in it.
+_CACHED_SHAPES_MAX = 8192
+# An invalid namespace name, for `without_inter_pod_rules`. No pod affinity term can list it.
 NO_NAMESPACE = " "
 
 _decode_affinity = lru_cache(256)(core.NodeAffinity.FromString)
@@ -70,7 +70,7 @@ class PodShape:
 
     # (resource, amount): cpu in millicores, everything else in bytes or as a count.
     requests: tuple[tuple[str, int], ...] = ()
-    # The requests for scores, with a default for pods without requests.
+    # The requests that the score plugins use, with a default for pods without requests.
     scored_cpu_millis: int = DEFAULT_CPU_MILLIS
     scored_memory_bytes: int = DEFAULT_MEMORY_BYTES
     node_selector: tuple[tuple[str, str], ...] = ()
@@ -85,7 +85,7 @@ class PodShape:
     # the nodes that, unlike in Kubernetes, run all their pods in the host's network.
     needs_pod_network: str = ""
     # The name of a NetworkPolicy that selects the pod, or "". It keeps the pod off nodes that cannot enforce
-    # NetworkPolicies. Callers need not fill it in for a pod that already has a node.
+    # NetworkPolicies. It may be left empty for a pod that already has a node.
     policy: str = ""
     # The container images. Nodes that already have them score higher.
     images: tuple[str, ...] = ()
@@ -163,7 +163,7 @@ def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
     return _cached_shape(excerpt, policy) if len(excerpt) <= _EXCERPT_BYTES_MAX else read_shape(pod, policy)
 
 
-@lru_cache(_SHAPES_KEPT)
+@lru_cache(_CACHED_SHAPES_MAX)
 def _cached_shape(excerpt: bytes, policy: str) -> PodShape:
     return _interned(read_shape(core.Pod.FromString(excerpt), policy))
 
@@ -213,13 +213,13 @@ def as_placed(shape: PodShape) -> PodShape:
     return _interned_placed(replace(shape, affinity_bytes=b"")) if shape.affinity_bytes else shape
 
 
-@lru_cache(_SHAPES_KEPT)
+@lru_cache(_CACHED_SHAPES_MAX)
 def _interned(shape: PodShape) -> PodShape:
     """Returns one shared instance for equal shapes. The cache keeps thousands, so pass no large shapes."""
     return shape
 
 
-# The same function with a smaller cache, because `as_placed` also passes shapes of very large pods.
+# `_interned` with a smaller cache. `as_placed` may pass very large shapes, so fewer of them are kept.
 _interned_placed = lru_cache(1024)(_interned.__wrapped__)
 
 

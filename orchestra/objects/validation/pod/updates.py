@@ -4,8 +4,8 @@ The method is that of Kubernetes' ValidatePodUpdate: undo each allowed change in
 report every difference from the old spec that remains.
 
 Orchestra has two APIs: a Kubernetes-compatible REST API, and its own gRPC API. An error that is added to
-`errors.lenient` fails a REST request, but by default is only a warning over gRPC. That is for rules which the
-earlier release 0.4.0 did not enforce, so that manifests written for it keep working.
+`errors.lenient` fails a REST request, but is only a warning over gRPC. That is for rules which the earlier
+release 0.4.0 did not enforce, so that manifests written for it keep working.
 """
 
 from typing import Literal
@@ -45,7 +45,7 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
     if old.spec.nodeName and new.spec.nodeName != old.spec.nodeName:
         errors.immutable("spec.nodeName", new.spec.nodeName)
     elif new.spec.nodeName != old.spec.nodeName:
-        # Assigning a node by an update, instead of a Binding, is by default only a warning over gRPC.
+        # Assigning a node by an update, instead of a Binding, is only a warning over gRPC.
         _forbid_change(errors.lenient, "spec.nodeName")
     _copy_scalar(reverted, old.spec, "nodeName")
     _validate_deadline(errors, new.spec, old.spec)
@@ -108,11 +108,11 @@ def _revert_node_selection(errors: FieldErrors, reverted: core.PodSpec, old: cor
 
 
 def _validate_fencing_annotation(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
-    """Forbids changing the annotation orchestra.dev/at-most-one on a StatefulSet's pod that has fencing on.
+    """Forbids changing the annotation orchestra.dev/at-most-one on a fenced pod of a StatefulSet.
 
-    Fencing is an Orchestra feature: if the pod's node is unreachable, the pod is not replaced while it may
-    still be running there. `is_fenced` says whether the annotation currently demands that. The node reads the
-    annotation only when the pod starts, and the control plane must act on the same value.
+    That annotation turns on fencing, an Orchestra feature: if the pod's node is unreachable, the pod is not
+    replaced while it may still be running there. The node reads the annotation only when the pod starts, and
+    the control plane must act on the same value.
     """
     is_changed = new.metadata.annotations.get(AT_MOST_ONE) != old.metadata.annotations.get(AT_MOST_ONE)
     is_of_stateful_set = POD_NAME_LABEL in old.metadata.labels
@@ -168,7 +168,7 @@ def _validate_tolerations_kept(errors: FieldErrors, new: core.PodSpec, old: core
     """Checks that no toleration is removed or changed, except for its tolerationSeconds."""
     new_tolerations = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
     # An empty operator means Equal. Kubernetes still rejects a change between the two, but Orchestra 0.4.0
-    # accepted it, so that error is only lenient.
+    # accepted it, so that error goes to `errors.lenient`.
     normalized = {
         (key, operator or "Equal", value, effect) for key, operator, value, effect in new_tolerations
     }

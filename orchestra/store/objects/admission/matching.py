@@ -93,7 +93,7 @@ class MatchSelectors:
         # `attributes.labels` has the label maps of the new and of the old object. One match is enough.
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False
-        # `form.stored` is the kind of the requested object. A Namespace is matched by its own labels.
+        # `form.stored` is the kind that the form belongs to. A Namespace is matched by its own labels.
         is_namespace = attributes.form.stored is NAMESPACE
         if self.namespaces.everything or not (is_namespace or attributes.namespace):
             return True

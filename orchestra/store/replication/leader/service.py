@@ -132,8 +132,8 @@ class LeaderService:
         """
         housekeeping = self._require_housekeeping()
         # A deposed leader must not renew a lease that its successor lets expire, so a renewal normally waits
-        # for a read barrier. `confirmation.asked_at` is the start time of the last renewal that passed one.
-        # For 50 ms from then, `covers` is true and the barrier can be skipped. That is safe because a
+        # for a read barrier. The barrier is skipped for 50 ms after `confirmation.asked_at`, the start of the
+        # last renewal that did wait for a barrier. `covers` tests for that period. Skipping is safe because a
         # successor restarts each lease's timer with the time to live plus 50 ms.
         confirmation = housekeeping.confirmation
         started_at = confirmation.now()
@@ -154,7 +154,7 @@ class LeaderService:
         return seconds
 
     async def _wait_for_grant(self, housekeeping: Housekeeping, lease: int) -> None:
-        """Applies all committed writes if the lease is unknown, since one of them may create the lease.
+        """Waits for a read barrier if the lease is unknown, since an unapplied write may create the lease.
 
         A follower can apply that write before the leader does, and give the lease's id to its client.
         """
