@@ -15,8 +15,8 @@ PIPE_CHUNK_BYTES: Final = 256 << 10
 class Pipe:
     """Carries bytes from one task to another.
 
-    `put` never blocks, so the writer must call `wait_for_room` between writes. The pipe then holds at most
-    PIPE_CHUNK_BYTES plus one write.
+    `put` never blocks and does not check the size. To keep the pipe bounded, the writer must call
+    `wait_for_room` between writes. The pipe then holds at most PIPE_CHUNK_BYTES plus one write.
     """
 
     def __init__(self) -> None:

@@ -2,8 +2,8 @@
 
 The masters (control plane servers) serve the dashboard, but a browser does not trust the cluster's
 certificate authority. So the browser speaks plain HTTP to a port of 127.0.0.1, and this relay speaks TLS to a
-ready master and verifies its certificate. The relay adds no credentials, so another local user who connects
-to the port gains no access.
+ready master and verifies its certificate. The relay adds no credentials to the requests that it forwards: the
+browser signs in with a secret link. So another local user who connects to the port gains no access.
 """
 
 import asyncio
@@ -48,8 +48,8 @@ class BrowserRelay(MasterRelay):
     """Relays a browser's connections to a ready master.
 
     The base class accepts the connections, and calls `_serve` for each. It probes the masters, and its
-    `_assign_master` returns the address of the one to use for a connection. Connecting to a master has the
-    same timeout as a probe (PROBE_TIMEOUT_SECONDS).
+    `_assign_master` returns the address of the one to use for a connection, or "" if none answers. Connecting
+    to a master has the same timeout as a probe (PROBE_TIMEOUT_SECONDS).
 
     `authorities` has the PEM certificates of the cluster's certificate authorities. If it is empty, the relay
     speaks plain HTTP to the masters too. OPEN_PATH redirects to the sign-in `link`, but only once.

@@ -87,11 +87,12 @@ class _RelayedSession:
     def _process_welcome(self, encoded: bytes) -> bytes:
         """Applies a Welcome's keepalive settings to the agent's connection, and returns the Welcome to send.
 
-        Unless the session is held, it adds the leader's address, which tells the agent that it is relayed.
+        Unless the session is held, it adds the leader's address. The agent then dials that address
+        periodically, and leaves the relay once the leader answers.
         """
         message = agent.MasterMessage.FromString(encoded)
-        # `pace` has the interval and the timeout of the keepalive pings. It is ignored unless the Welcome
-        # also has a heartbeat interval.
+        # `pace` has the interval and the timeout of the keepalive pings. The leader may send further Welcomes
+        # during a session. One without a heartbeat interval leaves the keepalive settings unchanged.
         if message.welcome.heartbeat_interval_ms:
             agent_connection = self.context.origin()
             agent_connection.keepalive = keepalive_of(message.welcome.pace)

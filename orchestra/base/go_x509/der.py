@@ -20,14 +20,14 @@ UTC_TIME: Final = 0x17
 GENERALIZED_TIME: Final = 0x18
 SEQUENCE: Final = 0x30
 SET: Final = 0x31
-# The context-specific tag [n] is one of these plus n.
+# The tag byte of a context-specific field [n] is PRIMITIVE + n or CONSTRUCTED + n.
 PRIMITIVE: Final = 0x80
 CONSTRUCTED: Final = 0xA0
 # A whole encoded NULL: its tag, and the length 0.
 NULL_ELEMENT: Final = b"\x05\x00"
 
 # The groups are year, month, day, hour, minute and second, and then the sign, hours and minutes of the UTC
-# offset.
+# offset. An offset of zero must be written as "Z", not as "+0000".
 _TIMES: Final = {
     UTC_TIME: re.compile(rb"(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)?(?:Z|([+-])(?!0000)(\d\d)([0-5]\d))"),
     GENERALIZED_TIME: re.compile(

@@ -52,6 +52,7 @@ async def _apply(session: Session) -> int:
         from orchestra.client.waiting.readiness import wait_for_object
 
         # Wait for Services last. If pods fail, the error from waiting for their workload says why.
+        # `show` receives the progress lines, and `say` the messages that should stay on the screen.
         for obj in sorted(objects, key=lambda obj: kind_of(obj) is SERVICE):
             await wait_for_object(
                 session.client, obj, show=_drop_progress, say=session.warn, seconds=session.options.timeout
@@ -60,7 +61,7 @@ async def _apply(session: Session) -> int:
 
 
 def _drop_progress(line: str) -> None:
-    """Ignores a progress line, so that --wait prints only warnings."""
+    """Ignores a progress line, which --wait does not print."""
 
 
 async def _apply_object(

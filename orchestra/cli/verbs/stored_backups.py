@@ -4,6 +4,7 @@ With --backup-to, the masters (control plane servers) regularly write backups to
 folder in an S3-compatible bucket. A `BackupDestination` is an opened location. A backup's file is named
 orchestra-SERIES-TIME.snapshot, where SERIES identifies the cluster and ".snapshot" is the constant SUFFIX.
 `backups_among` takes a map from file names to sizes, and returns the backups among those files, oldest first.
+A backup's `taken` is its TIME, in Unix seconds.
 
 A `Session` has one command's arguments, its parsed flags (`options`) and its output. `location_of` parses the
 text of a location, and takes the settings for S3 from those flags.

@@ -2,7 +2,7 @@
 
 Every Kubernetes cluster has these objects, and Helm charts rely on them. This controller handles the
 namespaces kube-node-lease and kube-public, and the classes system-cluster-critical and system-node-critical.
-The other system namespaces must exist before the API server starts serving, so they are not created here.
+The namespaces default and kube-system are created elsewhere, before the API server starts serving.
 """
 
 import contextlib

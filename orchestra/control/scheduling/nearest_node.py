@@ -1,7 +1,8 @@
 """Records an Event on an unschedulable pod that names the node which comes closest to fitting it.
 
 The Event shows up in `kubectl describe`, and refers to the command `orchestra why` for a full diagnosis. The
-Scheduler starts the reporter and passes it pods, each with its "shape": the fields that affect scheduling.
+scheduler runs a `NearestNodeReporter`, and passes it each such pod with its "shape": the fields that affect
+scheduling.
 
 A node's `distance` from fitting is the sum over its reasons to reject the pod. The lack of a resource counts
 as the missing fraction of the request, and any other reason counts as 1.
@@ -85,7 +86,8 @@ class NearestNodeReporter:
         cycle = self._cycle()
         # The event's readers may be allowed to see only this pod. So the examiner gets no function to look up
         # pod names (`name_of`), which makes it leave other pods and node label values out of the reasons.
-        # With an empty `space`, the reasons do not say how many bytes a node lacks for the pod's volumes.
+        # `space` would give each node's needed and free disk space for the pod's volumes. It is left empty,
+        # so the reasons omit these numbers.
         examiner = NodeExaminer(cycle, shape, name_of=None, space={})
         # (distance from fitting, node name, rejection reasons)
         best: tuple[float, str, list[RejectionReason]] | None = None
@@ -102,5 +104,4 @@ class NearestNodeReporter:
         if best is None:
             return ""
         _, name, reasons = best
-        # The text has the node's name and its reasons to reject the pod.
         return nearest_text(name, reasons) if reasons else ""

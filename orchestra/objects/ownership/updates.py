@@ -9,8 +9,8 @@ A `VersionForm` is one API version of the object's kind. Its `message` is that v
 `from_stored` converts a stored object to it. `layout_in` returns the version's merge rules for server-side
 apply, which say, for example, which lists are atomic.
 
-A `Schema` describes how a protobuf message maps to JSON. `Schema.direct` maps each protobuf field number to a
-`Field`, which has these attributes:
+A `Schema` describes how a protobuf message maps to JSON. `Schema.direct` has the message's own fields, by
+their protobuf numbers. Each is a `Field`, which has these attributes:
 - `always_written`: Kubernetes' JSON has the field even when it is unset;
 - `plain`: the field is not a pointer in Kubernetes' Go type, so its zero value means that it is unset;
 - `inline`: in JSON, the field's own fields appear directly in the parent object;
@@ -55,7 +55,8 @@ def entries_after_update(
     new_entries, _conflicts = release_changed_fields(entries, changes_in)
     version = scope.form.api_version
     own_changes = changes_in(version)
-    # `written` has the added and changed fields. `ownable` drops the metadata fields that no manager can own.
+    # `own_changes` is a `FieldChanges`, whose `written` has the added and changed fields. `ownable` drops the
+    # metadata fields that no manager can own.
     written = own_changes and ownable(own_changes.written)
     if written:
         owner = Owner(scope.manager, UPDATE, version, scope.subresource)

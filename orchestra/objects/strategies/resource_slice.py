@@ -4,9 +4,10 @@ A ResourceSlice lists devices that a driver offers on one node or on several (dy
 The base class in `strategy.py` documents each attribute and hook of a strategy.
 
 A violation that is added to `errors.lenient` rejects only writes through the REST API. Orchestra's own gRPC
-API accepts the write with a warning, to stay compatible with release 0.4.0, which lacked these checks.
-`errors.check` applies a syntax check from `names` to a value, and returns whether it passes. `check_if_set`
-applies it to the named field of a message, unless that field is unset.
+API accepts such a write with a warning, because release 0.4.0 accepted it.
+
+`errors.check` applies a syntax check from `names` to a value, and returns whether it passes.
+`errors.check_if_set` applies one to the named field of a message, unless that field is unset.
 """
 
 from orchestra.objects import names

@@ -25,10 +25,7 @@ DOCS = {
 
 
 class ServiceAccountStrategy(Strategy[core.ServiceAccount]):
-    """The strategy for ServiceAccounts.
-
-    Tokens are not stored. They contain the account's uid, so they become invalid when the account is deleted.
-    """
+    """The strategy for ServiceAccounts."""
 
     # The columns that `get -o wide` adds to NAME and AGE.
     wide_columns = ("SECRETS",)

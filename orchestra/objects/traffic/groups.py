@@ -77,8 +77,8 @@ class _Group:
         if not named_ports:
             # Encoded by hand for speed: the tag and length of Group.members, and then of Member.address.
             return [b"\x12%c\x0a%c%b" % (len(address) + 2, len(address), address.encode())]
-        # A rule that combines named ports with ipBlocks needs a group too, since only the pods inside the
-        # blocks define the port numbers. The blocks are sorted pairs of integers: (first, last address).
+        # An egress rule may combine ipBlocks with named ports. Its group then has only the endpoints whose
+        # addresses are inside the blocks. The blocks are sorted pairs of integers: (first, last address).
         ip_blocks = self.definition.spans
         if ip_blocks:
             number = address_number(address)
@@ -267,5 +267,6 @@ class GroupTracker:
 
 def _namespace_selector(group: _Group) -> Selector | None:
     """Returns a group's namespace selector, or None if the group covers one named namespace, or all."""
-    where = group.definition.scope.namespaces
-    return None if isinstance(where, str) or where.everything else where
+    namespaces = group.definition.scope.namespaces
+    # An empty selector matches `everything`.
+    return None if isinstance(namespaces, str) or namespaces.everything else namespaces

@@ -14,8 +14,8 @@ PersistentVolume object to the agents of its holders, and of the nodes whose pod
 
 In the submodules, `matching` binds claims to volumes. `copies` describes a volume's snapshots and its replica
 (a periodic copy on another node), and `failover_readiness` says whether that replica is up to date. `backups`
-selects the volumes of a cluster backup. `versions` keeps a change counter in each PersistentVolume. After the
-cluster is restored from a backup, the counter shows whether a node has saved a newer form of the object.
+selects the volumes of a cluster backup. `versions` detects PersistentVolume objects that are outdated because
+the cluster was restored from a backup.
 """
 
 from collections.abc import Mapping
@@ -37,7 +37,7 @@ DATA_FOLDER: Final = "data"
 # This annotation marks a StorageClass as the default.
 DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
 # This annotation of a StorageClass selects how a claim's size is checked against a node's disk, by one of
-# SPACE_RULES. It is not a parameter, because the parameters of the built-in classes cannot be changed.
+# SPACE_RULES. It is an annotation so that users can change it: a StorageClass's parameters are immutable.
 SPACE_ANNOTATION: Final = "orchestra.dev/space"
 # A claim must fit into the disk's free space. Existing volumes count only with the bytes that they really
 # use.
@@ -63,7 +63,7 @@ PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
 # Marks that the volume's node has reported creating the home folder. The value is the size, such as "1Gi".
 # Pods wait for this annotation. Once it is set, an agent does not replace a missing folder with an empty one.
 PROVIDED: Final = "orchestra.dev/provided"
-# This is `enforced` if the node's file system limits the volume to that size, and otherwise `none`.
+# This is `enforced` if the node's file system limits the volume to the size in PROVIDED, or else `none`.
 QUOTA: Final = "orchestra.dev/quota"
 # While this is set, the volume is *on hold*: no pod is scheduled or started with it, but running pods stay.
 # The value gives the reason, for example that the volume is being moved to another node.

@@ -68,7 +68,7 @@ class Workload:
             pod for pod in pods if pod.status.phase not in FINISHED and _is_controlled_by(pod, owner)
         ]
         active = [pod for pod in self.pods if not pod.metadata.HasField("deletionTimestamp")]
-        # `is_healthy` is a PodDisruptionBudget's test: the pod is ready, and its phase is not Pending.
+        # `is_healthy` is true for the pods that a PodDisruptionBudget counts as ready.
         self.ready = [pod for pod in active if is_healthy(pod)]
         # A message about a pod that cannot be scheduled, or "" if there is none.
         self.unschedulable_message: str = next(filter(None, map(_unschedulable_message, active)), "")

@@ -22,9 +22,9 @@ from orchestra.store.objects import ObjectStore
 class Informers:
     """The shared informers of the process: one for each kind in use.
 
-    To save memory, some objects are trimmed before they are cached (`outline_of`): custom resources keep only
-    their metadata, and CustomResourceDefinitions lose their schemas. `on_unreadable` is called for each
-    stored object that cannot be decoded.
+    To save memory, some objects are trimmed before they are cached: custom resources keep only their
+    metadata, and CustomResourceDefinitions lose their schemas. `outline_of(kind)` returns the function that
+    does this, or None. `on_unreadable` is called for each stored object that cannot be decoded.
     """
 
     def __init__(self, objects: ObjectStore, on_unreadable: UnreadableHandler = log_unreadable) -> None:
@@ -110,7 +110,7 @@ class Informers:
             try:
                 for informer in list(self._informers.values()):
                     self._start(informer)
-                # This only waits to be cancelled. A crashed informer is restarted, and does not end the wait.
+                # This waits until it is cancelled: only a task started with restart=False would end the wait.
                 await supervisor.wait_for_failure()
             finally:
                 unsubscribe()

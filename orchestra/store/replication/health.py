@@ -54,7 +54,7 @@ class MemberStatus:
     is_learner: bool
     # The member's current problems, worded as in etcd.
     errors: Sequence[str]
-    # The approximate size of the newest snapshot and the log after it.
+    # The approximate size on disk of the newest snapshot and the log after it. It is reported as `dbSize`.
     state_bytes: int
 
 
@@ -112,7 +112,8 @@ def diagnose_silent_member(member: int, address: str, answer: pb.HelloResponse |
 
     `answer` is the result of calling Hello, the RPC that asks a peer who it is, at the member's `address`.
     A peer of another cluster refuses with PreconditionFailed. In a response, `member` is the peer's id, or 0
-    if it has no data. `reason` and `problem` are the peer's own MemberCondition, or empty if it has none.
+    if the peer is a new master without stored data. `reason` and `problem` are the peer's own
+    MemberCondition, or empty if it has none.
     """
     if isinstance(answer, PreconditionFailed):
         return MemberCondition(OTHER_CLUSTER, f"a master of another cluster answers at {address}")

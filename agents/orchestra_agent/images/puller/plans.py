@@ -22,6 +22,7 @@ from orchestra_agent.images.puller.limits import LAYER_BYTES_MAX, LAYERS_MAX
 
 # The limit for the parts of the config that the node agent keeps in memory.
 _CONFIG_BYTES_MAX: Final = 1 << 20
+# The JSON keys whose case `_normalize_keys` corrects.
 _CONFIG_KEYS: Final = (
     "os rootfs diff_ids config Entrypoint Cmd Env WorkingDir User StopSignal Volumes ExposedPorts Labels"
 )
@@ -73,7 +74,10 @@ class PullPlan(NamedTuple):
 
     @property
     def parts(self) -> list[str]:
-        """The names, without directories, of all files and folders that a pull of this image may create."""
+        """The names, without directories, of all files and folders that a pull of this image may create.
+
+        Garbage collection keeps the files and folders with these names while the pull or the image exists.
+        """
         names = ((each.key, each.download_name, hex_of(each.blob.digest)) for each in self.layers)
         return [self.key, *(name for each in names for name in each)]
 

@@ -12,8 +12,8 @@ from orchestra_agent.server.autoscaling.load_watch import SAMPLE_NS, ContainerSa
 
 # Takes a pod and a container's name, and returns the current usage: CPU in millicores, and memory in bytes.
 LoadFunction = Callable[[core.Pod, str], tuple[int, int]]
-# A running container: its pod, its name, a number that grows with each restart, and its start time in Unix
-# nanoseconds.
+# A running container: its pod, its name, its run number (which grows with each restart), and its start time
+# in Unix nanoseconds.
 SimulatedContainer = tuple[core.Pod, str, int, int]
 
 
@@ -49,13 +49,13 @@ class SimulatedSampler:
         self._at_ns = self._clock.monotonic_ns()
         found: dict[str, dict[str, ContainerSample]] = {}
         for uid in uids:
-            for pod, name, start_number, started_ns in self._running(uid):
+            for pod, name, run_number, started_ns in self._running(uid):
                 millicores, memory = self._load(pod, name)
                 last = self._last.get(uid, {}).get(name)
                 cpu_ns = last.cpu_ns + (self._at_ns - then_ns) * millicores // 1000 if last else 0
                 age_ns = self._clock.wall_ns() - started_ns
                 found.setdefault(uid, {})[name] = ContainerSample(
-                    run=start_number, age_ns=age_ns, cpu_ns=cpu_ns, memory_bytes=memory
+                    run=run_number, age_ns=age_ns, cpu_ns=cpu_ns, memory_bytes=memory
                 )
         self._last = found
         return found

@@ -5,8 +5,9 @@ attach, and a slow client delays no other. The log is written by the spawner, th
 containers. Once a client has attached, the spawner writes output to the log without waiting for a newline.
 The client's input goes to the container's stdin or terminal.
 
-A `PodWorker` runs one pod. A `StreamCall` is the gRPC stream to the client. Its `receive` starts a task that
-passes each incoming message to a function.
+A `PodWorker` runs one pod, and its `runner.manifest_of` returns a container's entry in the pod's spec. A
+`StreamCall` is the gRPC stream to the client. Its `receive` starts a task that passes each incoming message
+to a function.
 """
 
 import contextlib
@@ -101,10 +102,10 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     # it, and `state.run` is the number of the latest, or 0 if there was none. With `from_start`, the client
     # also wants that run's earlier output.
     if state is None or state.is_active or not (options.from_start and state.run):
-        # The name by which the container runtime knows this run of the container.
+        # The container runtime's name for this run. The call raises unless the container is running.
         runtime_name = running_container_name(worker, container)
     else:
-        # `orchestra run --attach` for a container that has ended already. The client gets its whole log.
+        # The container has ended, as can happen with `orchestra run --attach`. The client only gets its log.
         runtime_name = ""
     spec = worker.runner.manifest_of(container)
     if options.stdin and not (spec.stdin or spec.tty):
@@ -123,7 +124,7 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     def ended() -> bool:
         return not is_same_run_active() or is_detached()
 
-    # With -1, the whole log is read, and with 0 only what is written from now on.
+    # `tail_lines` is -1 to read the whole log, or 0 to read only what is written from now on.
     query = LogQuery(follow=True, tail_lines=-1 if options.from_start else 0)
     runtime = worker.context.runtime
     async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:

@@ -1,6 +1,7 @@
 """Walks the files of a volume safely while its containers may change them.
 
-It is used to give each file the pod's fsGroup, or the project id of an XFS or ext4 disk quota.
+Callers use it to set each file's group to the pod's fsGroup, or to put each file under the volume's disk
+quota (a "project quota" of XFS or ext4).
 """
 
 import os

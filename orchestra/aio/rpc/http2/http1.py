@@ -29,6 +29,7 @@ from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
 
+# How long a connection stays open between two requests.
 _IDLE_SECONDS: Final = 120
 # The request line may be long, because its query can hold the command of `kubectl exec`, or a label selector.
 _LINE_BYTES_MAX: Final = 256 << 10
@@ -39,9 +40,9 @@ _CHUNK_BYTES: Final = 1 << 18
 # How long closing a WebSocket waits for the client's Close frame.
 _CLOSE_SECONDS: Final = 2.0
 _WEBSOCKET_MESSAGE_BYTES_MAX: Final = 4 << 20
-# The limit for a WebSocket that transfers files, as in Kubernetes. Kubernetes' Python client sends a whole
-# file as one message.
-_BULK_BYTES_MAX: Final = 32 << 20
+# The largest message on a WebSocket that transfers files, as in Kubernetes. Kubernetes' Python client sends a
+# whole file as one message.
+_BULK_MESSAGE_BYTES_MAX: Final = 32 << 20
 # A table for `str.translate` that replaces all control characters but the tab by spaces.
 _CONTROL_CHARACTERS_TO_SPACES: Final = dict.fromkeys((*range(9), *range(10, 32), 127), " ")
 
@@ -90,7 +91,7 @@ class Http1Server:
 
     async def _handle(self, inner: web.BaseRequest) -> web.StreamResponse:
         request = _Request(inner)
-        # At shutdown, the server waits for the requests in `calls`. `ended` removes this one again.
+        # At shutdown, the server waits for the requests in `calls`. `ended` removes the request from there.
         self._server.calls.add(request)
         try:
             reply = await self._handler(request)
@@ -194,7 +195,7 @@ class _Request(HttpRequest):
             compress=False,
             timeout=LINGER_SECONDS if is_bulk else _CLOSE_SECONDS,
             autoclose=not is_bulk,
-            max_msg_size=_BULK_BYTES_MAX if is_bulk else _WEBSOCKET_MESSAGE_BYTES_MAX,
+            max_msg_size=_BULK_MESSAGE_BYTES_MAX if is_bulk else _WEBSOCKET_MESSAGE_BYTES_MAX,
         )
         if not protocol and "Sec-WebSocket-Protocol" in self._inner.headers:
             # aiohttp would log the subprotocols that the client offers, which may include a bearer token.

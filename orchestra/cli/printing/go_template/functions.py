@@ -24,7 +24,7 @@ class Function(NamedTuple):
     """A function that a template can call, with what is needed to check a call and to count its cost."""
 
     call: Callable[..., Any]
-    # The smallest and the largest number of arguments.
+    # The smallest and the largest number of arguments. Variadic functions use the default maximum.
     arguments_min: int
     arguments_max: int = 100
     # Whether it reads every item of its list and map arguments. A template that takes too many steps is

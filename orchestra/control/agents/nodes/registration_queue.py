@@ -41,7 +41,8 @@ class RegistrationQueue:
 
     def __init__(self) -> None:
         self.slots = asyncio.Semaphore(SLOTS)
-        # How many agents wait for a slot or hold one. `AgentHub` uses it to estimate the number of nodes.
+        # How many agents wait for a slot or hold one. `AgentHub` takes it as a lower bound for the size of
+        # the cluster, because these agents' Node objects may not exist yet.
         self.length = 0
 
     async def acquire(self) -> RegistrationSlot:

@@ -6,9 +6,9 @@ has the hosts, the URL of the ACME directory (`issuer`), and the certificate tha
 (`current`). A `SecretKey` is the Secret's namespace and name.
 
 Every step is first recorded in a `RecordStore`, so a new leader can resume the order and stay within the
-authority's rate limits. The functions `plan.record_*` and `plan.end_waits` only compute changes, which
-`records.write` stores; None deletes a record. A record's field `since` is when it was written, and `keep` is
-when it expires. All times in records, like `records.now()`, are Unix times in seconds.
+authority's rate limits. `plan.record_*` and `plan.end_waits` store nothing: they return changes, which
+`records.write` stores. A change to None deletes a record. A record's field `keep` is when it expires. All
+times in records, like `records.now()`, are Unix times in seconds.
 
 A "wait" is the record of a back-off after a failure. It applies to one host, to one order, or under
 AUTHORITY_WAIT_KEY to all orders. Its field `until` is its end, and `failures` counts consecutive failures. In
@@ -48,7 +48,7 @@ from orchestra.security.pki.keys import new_key, public_key_of, unwrap, wrap
 
 log = get_logger("certificates")
 
-# Each order has a child process of about 45 MB. Retries of failed orders use at most one of these slots.
+# How many child processes may run at once. Each takes about 45 MB. At most one retries a failed order.
 _ORDERS_AT_ONCE: Final = 3
 # How often a certificate's renewal window is fetched, unless the authority sends Retry-After.
 _WINDOW_SECONDS: Final = 6 * HOUR
@@ -58,7 +58,8 @@ _WINDOWS_AT_ONCE: Final = 200
 _POLL_SECONDS: Final = 10
 # A smaller difference between the leader's clock and the authority's is taken for the delay of the response.
 _CLOCK_TOLERANCE_SECONDS: Final = 30
-# A host whose addresses keep changing, as behind a CDN, gets no more early retries after this many failures.
+# After this many failures, a new address no longer ends a host's back-off. Behind a CDN, for example, a
+# host's addresses keep changing.
 _EARLY_RETRY_FAILURES_MAX: Final = 12
 
 HostResolver = Callable[[str], Awaitable[Sequence[str]]]
@@ -220,7 +221,7 @@ class AcmeOrders:
         try:
             private_key = _decrypt_key(records[order_key].key, account)
             if not records[order_key].text:
-                # The current certificate, if the order can name it as the one that it renews (ARI).
+                # The current certificate if this order renews it, or None. ARI lets an order name it.
                 replaced = plan.replaced_certificate(wanted, hosts)
                 url = await call("order", hosts=hosts, replaces=replaced.id if replaced else "")
                 await records.write({order_key: replace(records[order_key], text=url)})
@@ -270,8 +271,8 @@ class AcmeOrders:
         if error.is_over:
             await records.write(plan.record_order_failure(wanted, failed_hosts, records, records.now()))
         elif records.now() > records[wanted.order_key].since + DAY:
-            # Give up the order after a day. The records that count orders against the authority's rate limits
-            # stay as they are, because the authority may have issued a certificate.
+            # Give up the order a day after its start. Unlike `record_order_failure`, this keeps counting it
+            # against the authority's rate limits, because the authority may have issued a certificate.
             await records.write({wanted.order_key: None})
         if not failed_hosts:
             why = (

@@ -4,8 +4,8 @@ It accepts absolute URLs and absolute paths, and parses them as Go's net/url doe
 messages. `Opaque` is the base class of values that have no fields in CEL, but only methods.
 
 The first argument of each CEL function is the `EvalRun`, the state of the evaluation. Some functions take
-time that Kubernetes' CEL cost does not count. They call `charge_work`, which counts it against a second limit
-that Orchestra adds, and aborts the evaluation at that limit.
+time that Kubernetes' CEL cost does not count. Orchestra counts that time separately, as "work". These
+functions call `charge_work`, which aborts the evaluation once it has done too much work.
 """
 
 import re
@@ -58,6 +58,7 @@ def parse_request_uri(text: str) -> UrlValue:
 
 def _parse_url(text: str) -> UrlValue:
     try:
+        # The first call only validates the text. The second one also separates the fragment.
         parse_request_uri(text)
         return _parse(text, *text.split("#", 1))
     except ValueError as problem:

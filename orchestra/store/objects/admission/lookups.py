@@ -76,7 +76,8 @@ class LookupCache:
             return found
         if request.dry_run:
             # A dry run of several manifests stores none of them, so a Pod's new Namespace, for example, is
-            # missing. Orchestra's client sends such "planned" objects along with the request for the Pod.
+            # missing. Orchestra's client therefore attaches the Namespace to the Pod's request, as a
+            # "planned" object.
             return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 
@@ -98,7 +99,7 @@ class LookupCache:
     ) -> Sequence[ObjectT]:
         """Returns the objects of a kind, and makes that result a precondition of the write.
 
-        A result of more than _COMPARED_MAX objects does not become a precondition.
+        A result of more than _COMPARED_MAX objects is always read from the store, and is no precondition.
 
         only: filters the objects; by default all pass. It must be the same in all calls for a kind, because
             the result is cached.

@@ -7,7 +7,7 @@ path, but enters the container's root instead of building one.
 The parent is the spawner, the node agent's helper process that starts all containers. It has one thread, so
 Python may run in its forked child. To start containers faster, it "preforks" children before they are needed.
 
-Unlike in Kubernetes, a container may have no image. Its root is then built from the node's own files.
+Unlike in Kubernetes, a container may have no image. It then runs a program that is installed on the node.
 """
 
 from __future__ import annotations
@@ -134,21 +134,22 @@ def run(
     # tag: a number that identifies the container. `set_tag` stores it in RLIMIT_LOCKS, which the kernel
     #   ignores and child processes inherit. So the container's processes can be found even without cgroups.
     # namespaces: (file descriptor, CLONE_NEW* flag) of each of the pod's namespaces.
-    # node: the directories and mounts from which the root file systems of all containers are built.
+    # node: the directories and mounts that are used to build every container's root, with or without image.
     # pod: the pod's own files, such as /etc/hosts. `node` and `pod` are None on a node that runs containers
     #   as plain processes, without Linux namespaces.
     # mount_namespace: for a command, a descriptor of the running container's mount namespace; otherwise -1.
     # stdio: the descriptors for stdin (-1 for /dev/null), stdout and stderr.
     # begin: is called first. A preforked process passes its own, because it has already called the default.
     # users: the pod's user namespace, if it has one and this process is not in it yet.
+
     # The current step, which a failure's report names.
     step = "prepare"
     try:
         # This is config["security"], or defaults with every option off if that is missing.
         security = security_of(config)
-        # Not None if this process builds a root file system.
-        new_root_base = node if mount_namespace < 0 and pod is not None else None
-        begin(new_root_base, config)
+        # `node` if this process builds a root file system, otherwise None.
+        node_for_build = node if mount_namespace < 0 and pod is not None else None
+        begin(node_for_build, config)
         process_tags.set_tag(tag)
         streams.use(*stdio)
         if security["apparmor"]:
@@ -157,19 +158,19 @@ def run(
         step = "namespaces"
         for fd, kind in namespaces:
             syscalls.setns(fd, kind)
-        if new_root_base is not None and pod is not None:
+        if node_for_build is not None and pod is not None:
             step = "volumes"
             # This mounts the new root, and returns a file descriptor and the mount settings of each volume.
             # `rootfs.enter` mounts the volumes later.
             if users is None:
-                volumes = rootfs.build(new_root_base, pod, config)
+                volumes = rootfs.build(node_for_build, pod, config)
             else:
-                volumes = idmapped_rootfs.build(users, new_root_base, pod, config)
-        # The process joins its cgroups by writing to `cgroup_files`. This must precede the change of root,
-        # because the container sees /sys/fs/cgroup read-only.
+                volumes = idmapped_rootfs.build(users, node_for_build, pod, config)
+        # `join` writes to the `cgroup_files` to enter the cgroups, and also sets oom_score_adj. This must
+        # precede the change of root, because the container sees /sys/fs/cgroup read-only.
         cgroups.join(config["cgroup_files"], config["oom_score"])
-        if new_root_base is not None:
-            rootfs.mount_cgroups(new_root_base, config)
+        if node_for_build is not None:
+            rootfs.mount_cgroups(node_for_build, config)
         elif config["cgroup_namespace_fd"] >= 0:
             syscalls.setns(config["cgroup_namespace_fd"], syscalls.CLONE_NEWCGROUP)
         # Disables imports: after the change of root, an import would run a container's file with all
@@ -178,8 +179,8 @@ def run(
         if mount_namespace >= 0:
             # This also sets the root to the container's `/`, even if its program has called chroot since.
             syscalls.setns(mount_namespace, syscalls.CLONE_NEWNS)
-        elif new_root_base is not None:
-            rootfs.enter(new_root_base, volumes)
+        elif node_for_build is not None:
+            rootfs.enter(node_for_build, volumes)
         # Set for a container with an image and `tty: true`. Its terminal is created in its own /dev/pts.
         if config["own_terminal"]:
             step = "terminal"
@@ -187,7 +188,7 @@ def run(
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files. So
         # close all descriptors but stdio, `status_fd` and those that `users.enter` needs.
         close_others(status_fd, *(users.descriptors(config) if users else ()))
-        # Whether the container runs an image, and not a program among the node's files.
+        # Whether the container has an image.
         of_image = security["of_image"]
         if pod is not None and stdio[0] < 0:
             _use_own_null(as_pipe=of_image and mount_namespace >= 0)
@@ -199,17 +200,17 @@ def run(
             users.check_ids(security)
         step = "working directory"
         directory = config["cwd"] or "/"
-        if new_root_base is not None:
+        if node_for_build is not None:
             # `node_ids` translates the container's user and group to the ids outside of the user namespace.
             owner = users.node_ids(security) if users else (security["user"], security["group"])
             make_working_directory(directory, *owner)
             # This does nothing unless the container has readOnlyRootFilesystem.
-            rootfs.make_read_only(new_root_base, config)
+            rootfs.make_read_only(node_for_build, config)
         if users is not None:
             step = "user namespace"
-            users.enter(config, has_made_root=new_root_base is not None)
+            users.enter(config, has_made_root=node_for_build is not None)
             step = "working directory"
-        # On NFS, the user root may be denied a directory that the container's user can enter.
+        # On NFS, uid 0 may be denied a directory that the container's user can enter.
         is_entered = _enter_directory(directory, may_be_denied=True)
         _raise_open_files_limit()
         # Without security settings, the container keeps the agent's own user and privileges.
@@ -264,9 +265,8 @@ def exec_program(argv: list[str], environment: Mapping[str, str]) -> None:
 def find_program(name: str, environment: Mapping[str, str]) -> str:
     """Returns the first executable file of this name in $PATH, or the name itself if it has a slash.
 
-    execvp(3) would report EACCES when a directory of $PATH cannot be searched, even if the program is
-    missing.
-    Raises: FileNotFoundError.
+    Raises FileNotFoundError if there is none. For a missing program, execvp(3) would report EACCES instead
+    if a directory of $PATH cannot be searched.
     """
     if "/" in name:
         return name

@@ -11,7 +11,7 @@ from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
 from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups
 from orchestra_agent.runtime.spawner.linux import process_tags
 
-# [cpu milliseconds, bytes of memory, processes].
+# [total CPU time in milliseconds, memory in bytes, number of processes].
 Usage = list[int]
 
 
