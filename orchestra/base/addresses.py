@@ -1,4 +1,4 @@
-"""Fixed names, addresses and ports of a cluster, and functions that format and parse HOST:PORT.
+"""Well-known names, addresses and ports of a cluster, and functions that format and parse HOST:PORT.
 
 A master is a control plane process, which serves the API. `orchestra up` runs a whole cluster on one machine,
 and gives each of its nodes an address in 127.0.0.0/8.
@@ -7,9 +7,9 @@ and gives each of its nodes an address in 127.0.0.0/8.
 # A DNS name in every master's TLS certificate. Clients verify it instead of the master's address, which may
 # change.
 CLUSTER_TLS_NAME = "orchestra.cluster"
-# Orchestra also supports nodes that cannot give pods their own IP addresses. There, all pods use the node's
-# network, and reach Services through a proxy on 127.N.0.0/16. Each node picks its N from this range. The
-# range avoids 127.0 and 127.1, which other programs use, and the addresses of the nodes of `orchestra up`.
+# On a node where cluster IPs do not work, a proxy serves each Service at an address in 127.N.0.0/16. Each
+# such node picks its N from this range. The range avoids 127.0 and 127.1, which other programs use, and the
+# addresses of the nodes of `orchestra up`.
 LOOPBACK_BLOCKS = range(128, 255)
 # Pods cannot reach a master at 127.0.0.1, which in a pod is the pod itself. So a master on 127.0.0.1 also
 # listens on this address, and lists it as the endpoint of the Service `kubernetes`. Although it is a loopback

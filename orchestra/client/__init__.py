@@ -19,9 +19,9 @@ HTTP request to a pod or a Service.
 An `Exchange` is a two-way stream to a command, to an attached container or to a port of a pod. An `Output` is
 one chunk of bytes received from it. A `CommandResult` has a finished command's exit code and whole output.
 
-Objects are the generated messages of `orchestra.pb`, such as `core.Pod` and `apps.Deployment`. A kind is a
-string ("pods", "deploy", "ReplicaSet") or an `orchestra.objects.kinds.Kind`. Calls that fail raise an
-`orchestra.base.errors.ApiError`.
+Objects are the generated messages of `orchestra.pb`, such as `core.Pod` and `apps.Deployment`. A kind is
+named as for kubectl ("pods", "deploy", "ReplicaSet"), or given as an `orchestra.objects.kinds.Kind`. Calls
+that fail raise an `orchestra.base.errors.ApiError`.
 
 Custom objects are plain JSON values, and their kind is named with its group:
 `await client.get("widgets.example.com", "default", "a")` returns a dict, and `client.create` takes one.

@@ -77,7 +77,10 @@ async def revisions_of(client: Lister, obj: "RevisionedObject") -> list[Revision
 
 
 async def running_revision(client: Lister, obj: "RevisionedObject") -> int:
-    """Returns the number of the workload's current revision, or 0 until its controller has assigned one."""
+    """Returns the number of the workload's newest revision, or 0 until its controller has assigned one.
+
+    The rollout of that revision may still be in progress.
+    """
     if kind_of(obj) is DEPLOYMENT:
         text = obj.metadata.annotations.get(REVISION, "")
         return int(text) if text.isdecimal() else 0

@@ -33,7 +33,7 @@ _ALARM_ACTIONS: Final = frozenset(pb.AlarmRequest.AlarmAction.values())
 
 # etcd's clients expect a snapshot's length to be a multiple of this size, plus the length of a SHA-256.
 _PAGE_BYTES: Final = 512
-# If the current keys and the entries of their history number more than this, they are hashed in a thread.
+# If the current keys plus the changes in the history number more than this, they are hashed in a thread.
 _HASH_IN_LOOP_MAX = 2000
 # The size of the data in one SnapshotResponse.
 _BLOB_BYTES: Final = 64 * 1024
@@ -117,6 +117,7 @@ class MaintenanceService:
         machine = self._store.machine
         is_long = len(machine) + len(machine.history) > _HASH_IN_LOOP_MAX
         # `prepare_hash` captures the current state, and returns a function that may hash it in any thread.
+        # Calls with the same `queue_name` use a thread one at a time.
         return await compute_in_thread_if(is_long, prepare_hash(machine, revision), queue_name="hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:

@@ -103,7 +103,7 @@ class BackupsService:
         if self._registry is None:
             return []
         # The key-value store has a metadata record for each blob and manifest, in the keys that begin with
-        # PREFIX. The content is on the masters' disks, from which the registry's `pieces` reads it.
+        # PREFIX. `pieces.chunks(record)` reads the blob or manifest itself from the masters' disks.
         records = [record_of(kv) async for kv in self._registry.records.scan(PREFIX)]
         by_digest = {record.digest: record for record in records}
         return [
@@ -130,7 +130,7 @@ class BackupsService:
             node = volumes.node_of(volume)
             try:
                 # A non-empty `target` makes the agent pause the volume's pods briefly, to get a consistent
-                # copy. EXPORT writes nothing to that folder, so the choice of COPY_FOLDER is arbitrary.
+                # copy. EXPORT writes nothing there, so any folder name would do in place of COPY_FOLDER.
                 command = _copy_command(
                     volume, CopyCommand.EXPORT, source=volumes.DATA_FOLDER, target=COPY_FOLDER
                 )
@@ -141,7 +141,7 @@ class BackupsService:
                             yield output
                 return
             except ApiError:
-                # The leader has just changed, and the agent of this Ready node has not reconnected yet.
+                # True if the node is Ready, and has no session only because the leader is changing.
                 will_reconnect = hub.is_awaiting_new_leader(node)
                 if has_begun or not tries_left or not (hub.session(node) or will_reconnect):
                     raise
@@ -166,7 +166,7 @@ class BackupsService:
                 not_done=hub.is_awaiting_new_leader(node),
             )
         result = await run_commands(hub, [(node, _copy_command(volume, CopyCommand.LOOK))])
-        # LOOK changes nothing. It sets `kept` to whether DATA_FOLDER exists.
+        # LOOK changes nothing. The `kept` of its result is True if the volume's DATA_FOLDER exists.
         return pb.HasVolumeResponse(has_data=result.kept)
 
     # The decorator delivers the requests as bytes, so that they can be forwarded without decoding.

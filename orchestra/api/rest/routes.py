@@ -8,9 +8,9 @@ A `Resource` is a kind in one API group and version, and its `message` is the pr
 Several can share their objects, as Events do in v1 and in events.k8s.io/v1. Their attribute `stored` is then
 the same `Kind`.
 
-A `RestRoute` is one resource or subresource. Its first arguments are the API version, a name such as `pods`
-or `pods/log`, the kind of its request and response bodies, and a function that returns their protobuf class.
-`kind_api_version` is the apiVersion of those bodies, if it differs from the one in the path.
+`RestRoute(api_version, name, kind, message, ...)` is the route of one resource or subresource, with a name
+such as `pods` or `pods/log`. Its `kind` is the kind name of its request and response bodies, and `message()`
+returns their protobuf class. `kind_api_version` is their apiVersion, if it differs from the one in the path.
 """
 
 import asyncio
@@ -136,7 +136,7 @@ class Routes:
         return routes
 
     async def _write_with_newest_schema(self, write: Handler, call: RestCall) -> HttpResponse | None:
-        """Runs the write of a custom object, and retries it once if an outdated schema has rejected it.
+        """Runs the write of a custom object. If it is rejected, retries it once if the schema was outdated.
 
         The CustomResourceDefinition may have been changed through another API server, and this one may not
         have seen the change yet.

@@ -12,6 +12,7 @@ from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 
+# The number of spaces after a column's widest cell.
 _PADDING = 3
 # The minimum width of a column.
 _WIDTH_MIN = 6
@@ -101,7 +102,10 @@ class TablePrinter:
 
 
 class TextTable:
-    """Formats rows of text as one table. `text` may be called repeatedly, with further rows."""
+    """Formats rows of text as one table. `text` may be called repeatedly, with further rows.
+
+    `header` has the column names. They are left out if `headers` is False, as with --no-headers.
+    """
 
     def __init__(self, header: Sequence[str], *, headers: bool = True) -> None:
         self._header: list[Sequence[str]] = [header] if headers else []

@@ -14,8 +14,8 @@ A node that is being removed ("leaving") passes through *stages*, which are stor
 (the provider has succeeded).
 
 This controller copies a shape's labels and taints to its nodes. It skips *restricted* labels, which a node
-may not set on itself, such as node-role.kubernetes.io/worker. Otherwise a node could get them anyway, by
-setting its own SHAPE_LABEL to the name of a shape that has them.
+may not set on itself, such as node-role.kubernetes.io/worker. A node declares its own shape, in the label
+SHAPE_LABEL, so copying them would let any node obtain the restricted labels of any shape.
 """
 
 import asyncio
@@ -154,7 +154,7 @@ class NodeAutoscaler:
         self._planned_nodes: dict[str, core.Node] = {}
 
     async def run(self) -> None:
-        """Runs rounds until it is cancelled, and then terminates the provider if that is running."""
+        """Runs rounds until it is cancelled, and then cancels the provider's current run, if there is one."""
         await self._informers.wait_synced()
         self._changed.set()
         # With `replays=False`, the handler is not called for the objects that are cached already.
@@ -219,7 +219,7 @@ class NodeAutoscaler:
 
         Even a write that has raised an error, such as a timeout, may have been committed.
         """
-        # An empty write, on the condition that this master still leads. Otherwise it raises Unavailable.
+        # Commits an empty transaction, which raises Unavailable if this master is no longer the leader.
         await self._objects.check_guards()
         for kind in (CONFIG_MAP, *_WATCHED_KINDS):
             await self._informer_of(kind).wait_revision(self._objects.store.revision)
@@ -333,8 +333,8 @@ class NodeAutoscaler:
         self._planned_at = self._now()
         nodes = informer_of(NODE).list()
         removable = {shape.name for shape in provider.shapes if shape.removable}
-        # There is nothing to plan without an unscheduled pod, a shape below its minimum, or a removable node.
-        # Unscheduled pods are in the index BY_NODE under the empty node name.
+        # There is nothing to plan without an unscheduled pod, a shape below its minimum, a leaving node, or a
+        # node whose shape allows scale-down. The index BY_NODE has unscheduled pods under the node name "".
         if not (
             informer_of(POD).count_by_index(BY_NODE, "")
             or any(shape.min_nodes > len(self._nodes_of(shape)) for shape in provider.shapes)
@@ -361,6 +361,7 @@ class NodeAutoscaler:
             budgets=informer_of(kinds.POD_DISRUPTION_BUDGET).list(),
             volumes=informer_of(kinds.PERSISTENT_VOLUME).list(),
             namespaces=informer_of(kinds.NAMESPACE).list(),
+            # A pod that a NetworkPolicy selects needs a node that can enforce it, which not all nodes can.
             policies=informer_of(kinds.NETWORK_POLICY).list(),
             claims=self._new_pod_claims,
         )
@@ -389,7 +390,7 @@ class NodeAutoscaler:
             if not stage:
                 self._recorder.record(node, "Normal", "ScaleDownCancelled", f"The node stays: {why}")
             else:
-                # A node that had a stage already is drained again because its removal has failed.
+                # The new stage is DRAINING. If the node was leaving already, its removal has timed out.
                 event_type: EventType = "Warning" if stage_of(node).name else "Normal"
                 self._recorder.record(
                     node, event_type, "ScaleDown", f"The node is drained for removal: {why}"
@@ -469,7 +470,7 @@ class NodeAutoscaler:
         return True
 
     def _explain(self, plan: ScalingPlan) -> None:
-        """Records Events on why a pod gets no node, and why a node is kept, whenever the reason changes."""
+        """Records Events on why a pod gets no node or a node cannot be removed, if the reason is new."""
         # Each entry is the object, the Event's reason, and its message.
         pod_events: list[tuple[ApiObject, str, str]] = [
             (pod, "NotTriggerScaleUp", f"No node is ordered for the pod: {why}")

@@ -1,4 +1,4 @@
-"""Reads and writes the metadata of the built-in image registry in the replicated, etcd-like key-value store.
+"""Reads and writes the metadata of the built-in image registry in the cluster's key-value store.
 
 The masters (the control-plane processes) serve that registry. Each blob, manifest and tag of a repository has
 one `ImageRecord`, whose `kind` is BLOBS, MANIFESTS or TAGS. The contents are files (see `disk.py`). A
@@ -66,12 +66,12 @@ class ImageRecords:
     Reads are linearizable, so every master knows of a push at once. A failure of the store raises ApiError.
     """
 
-    def __init__(self, store: Store, keys: MasterKeys) -> None:
+    def __init__(self, store: Store, encryption_keys: MasterKeys) -> None:
         # GuardedStore puts a deadline on each call.
         self.store = GuardedStore(store)
-        # The garbage collector also scans workloads for the images that they use. Those objects may be
-        # encrypted at rest, and `keys` has this master's encryption keys.
-        self._decrypting_store = GuardedStore(EncryptedStore(store, keys))
+        # The garbage collector also uses `scan` to find the images that workloads use, and those objects may
+        # be encrypted at rest.
+        self._decrypting_store = GuardedStore(EncryptedStore(store, encryption_keys))
 
     async def revision(self) -> int:
         """Returns the store's current revision, which comes with the response to a read of any key."""
@@ -97,8 +97,8 @@ class ImageRecords:
     async def find(self, key: bytes) -> ImageRecord | None:
         """Returns the record at a key, or None if there is none.
 
-        It resets `unused_since`, so that the garbage collector keeps the blob or manifest. A client that is
-        told that a blob exists skips its upload, and may then push a manifest that refers to that blob.
+        It clears the garbage collector's mark, `unused_since`, so that the blob or manifest is kept. A client
+        that is told that a blob exists skips its upload, and may then push a manifest that refers to it.
         """
         for _ in range(_TRIES):
             if (kv := await self.store.get(key)) is None:
@@ -118,7 +118,10 @@ class ImageRecords:
     async def add(
         self, record: ImageRecord, parts: Sequence[tuple[bytes, Descriptor]] = (), tag: str = ""
     ) -> None:
-        """Writes a record and an optional tag, provided that all `parts` that it refers to still exist."""
+        """Writes a record and an optional tag, provided that the content that it depends on still exists.
+
+        `parts` has the store key and the descriptor of each such blob or manifest, as from `parts_of`.
+        """
         for _ in range(_TRIES):
             compare = [unwritten_since(REMOVALS_KEY, await self.revision())] if parts else []
             total = record.size

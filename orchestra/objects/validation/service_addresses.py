@@ -7,7 +7,7 @@ These rules hold in every cluster. Those that depend on the cluster's address ra
 - `with_kubernetes_path(path, kubernetes_path)` gives a violation two field paths. Orchestra's command line
   shows the first, which leads to the offending value. REST clients get the second, as from Kubernetes.
 - `unique(path, value, seen)` reports a duplicate if `value` is in `seen`, and then adds `value` to `seen`.
-- `check_required` reports a value that is empty, or that the given function rejects.
+- `check_required(path, value, check)` reports a value that is empty, or that `check(value)` finds invalid.
 """
 
 from ipaddress import ip_address

@@ -17,7 +17,7 @@ class JoinArguments(NamedTuple):
     # subprocess calls without TLS or a token, which only a master on the same machine accepts.
     join_string: str
     # The public id of the join token, or the masters' addresses if there is no token. The subprocess saves it
-    # in `data_dir`. After a restart, the agent compares it with its settings to detect a new token.
+    # in `data_dir`, so that a restarted agent can tell whether it was given another token or other masters.
     joined_by: str
     # If true, the join fails unless the master runs on this machine, as root or as the agent's user.
     only_own_master: bool

@@ -1,7 +1,7 @@
 """Indexes of Services for cluster DNS: from a host name to its addresses, and from an address to its names.
 
 `zone.py` builds its records from them. The source is the catalog, the node's copy of all Services and
-EndpointSlices, in which a Service's key is (namespace, name). An endpoint's *host name* is the first label in
+EndpointSlices, in which a Service's key is (namespace, name). An endpoint's *host name* is the HOST in
 HOST.SERVICE.NAMESPACE.svc.DOMAIN: its `hostname`, or else its address in the form `10-0-0-1`. Addresses are
 packed into 4 or 16 bytes. The module does no I/O.
 """
@@ -58,7 +58,7 @@ class HostIndex:
         self._has_reverse_index = False
         # Maps an address to its (Service, host name) pairs. The host name is b"" for a cluster IP.
         self._names_by_address: dict[bytes, list[tuple[ServiceKey, bytes]]] = {}
-        # The addresses under which each Service is listed there, used to remove its entries when it changes.
+        # Each Service's keys in `_names_by_address`, used to remove its entries when it changes.
         self._addresses_by_service: dict[ServiceKey, tuple[bytes, ...]] = {}
 
     def hosts_of(self, key: ServiceKey) -> dict[bytes, ServiceHost]:

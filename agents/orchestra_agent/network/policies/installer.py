@@ -9,7 +9,7 @@ deleted.
 The *layout* describes the node's pod network, and `layout.names` has the names of its devices and tables.
 `sets` is the netlink connection that updates the table's nftables sets. A pod is *isolated* if a policy
 restricts its traffic. A *drop* describes packets that the table has dropped. All methods block, and raise
-OSError. Only one may run at a time.
+OSError if they fail. Only one may run at a time.
 """
 
 import os
@@ -43,7 +43,10 @@ class TableInstaller:
         nftables.commit([table.empty_table(self.name, self.layout)])
 
     def update(self, desired: DesiredTableState) -> bool:
-        """Brings the table to the state `desired`. Returns whether it may now forbid an open connection."""
+        """Brings the table to the state `desired`.
+
+        Returns True if the change might forbid connections that are open. `end_flows` can then end them.
+        """
         changes = self.model.update(desired)
         self._sets.commit(self.name, changes)
         has_isolated_pods = self.model.isolates

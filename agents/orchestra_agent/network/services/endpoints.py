@@ -1,12 +1,12 @@
 """Chooses the endpoints to which a node sends a Service's new connections, as kube-proxy does.
 
 The node's nftables rules, its Ingress proxy and its userspace proxy all get their endpoints from
-`endpoints_of`. The userspace proxy is a TCP and UDP proxy inside the node daemon. It forwards what nftables
+`endpoints_of`. The userspace proxy is a TCP and UDP proxy inside the node agent. It forwards what nftables
 cannot, such as an IPv4 node port to IPv6 endpoints. `routes_of` computes its configuration.
 
-Orchestra can scale an idle workload to zero. `service_may_sleep` reads an annotation that marks the
-EndpointSlices of such a workload's Service. While that Service has no ready endpoint it is "asleep": the
-nodes accept new connections, and keep them waiting until a pod has started.
+Orchestra can scale an idle workload to zero. An annotation marks the EndpointSlices of such a workload's
+Service, and `service_may_sleep` returns whether it is present. While that Service has no ready endpoint it is
+"asleep": the nodes accept new connections, and keep them waiting until a pod has started.
 
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
@@ -97,8 +97,8 @@ def routes_of(
         ports = node_ports(service)
     routes = []
     for proxy_port, port in ports:
-        # On some nodes, programs in the node's network cannot reach cluster IPs. There, the proxy listens for
-        # each Service on a loopback address instead, which is `host`. For a node port, `host` is empty.
+        # `host` is empty for a node port. Otherwise it is a loopback address that stands in for the cluster
+        # IP, on a node where cluster IPs are unreachable, for example because the agent does not run as root.
         replaces_cluster_ip = bool(proxy_port.host)
         policy = spec.internalTrafficPolicy if replaces_cluster_ip else spec.externalTrafficPolicy
         is_local = policy == "Local"

@@ -54,6 +54,7 @@ class NodePortListeners:
         self._provider_addresses: list[tuple[str, int]] | None = None
         # The ports that could not be bound, each with the event loop time at which that was last reported.
         self._reported: dict[ProxyPort, float] = {}
+        # The delay before binding is retried doubles from 200 ms up to 10 s.
         self._backoff = Backoff(200, 10_000, rng=rng)
         self._retry: asyncio.TimerHandle | None = None
         self._retry_task: asyncio.Task[None] | None = None
@@ -94,7 +95,8 @@ class NodePortListeners:
             (host or self._address, port) for port, protocol, host in self._wanted if protocol == "TCP"
         )
         if tcp_addresses != self._provider_addresses:
-            # The provider closes every socket that is not in this list, even one from before a restart.
+            # The provider closes every socket that is not in this list, even one that it has opened for an
+            # earlier agent process.
             await self.sockets.close_others(tcp_addresses)
             self._provider_addresses = tcp_addresses
         failed = False

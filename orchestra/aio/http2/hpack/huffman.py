@@ -1,7 +1,8 @@
 """Decodes the Huffman-coded strings of HPACK, HTTP/2's header compression. Source: RFC 7541 §5.2, appendix B.
 
-The code is canonical: codes are assigned in order of length and then of symbol, so the lengths determine
-them. Strings are decoded four bits at a time, with a transition table that is filled on demand.
+HPACK uses a canonical Huffman code: symbols get their bit patterns in order of length and then of symbol
+value, so the lengths alone determine the patterns. Strings are decoded four bits at a time, with a transition
+table that is filled on demand.
 """
 
 from typing import Final

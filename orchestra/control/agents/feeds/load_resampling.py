@@ -50,7 +50,7 @@ class _Resample:
 
     # The nodes that have yet to answer.
     awaited: set[str]
-    # By node.
+    # The answers received so far, by node.
     answers: dict[str, agent.LoadReport] = field(default_factory=dict)
     is_complete: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -78,7 +78,10 @@ class LoadResampler:
             task.cancel()
 
     def record_report(self, node: str, report: agent.LoadReport) -> None:
-        """Handles a report. The values of risen and fresh pods are not stored, but trigger a resample."""
+        """Stores a report's values, except those of risen and fresh pods, for which it requests a resample.
+
+        A report that a resample is waiting for is stored later, together with that resample's other answers.
+        """
         # A report that answers a LoadQuery has the `id` of that query.
         resample = self._in_progress.get(report.id)
         if resample is not None and node in resample.awaited:
@@ -140,7 +143,7 @@ class LoadResampler:
         for node, answer in resample.answers.items():
             # An answer is dropped if its agent has disconnected or reconnected since the query.
             if self._sessions.get(node) is asked[node]:
-                # `PodLoads` wakes an autoscaler at once if a report lists one of its pods in `risen`. The
-                # triggering report was passed on without that list, so pass the list on now.
+                # `PodLoads` wakes an autoscaler at once if a report lists one of its pods in `risen`. That
+                # list was withheld from `PodLoads` when the triggering report arrived, so add it here.
                 answer.risen[:] = request.risen.get(node, ())
                 self._loads.record_report(node, answer)

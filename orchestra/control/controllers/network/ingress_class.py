@@ -1,7 +1,7 @@
 """Maintains the built-in IngressClass `orchestra`, whose Ingresses Orchestra's own HTTP proxy serves.
 
-It is marked as the default class, unless another IngressClass is the default or a user has disabled this one
-with the annotation `orchestra.dev/disabled: "true"`.
+This class is marked as the default, unless another IngressClass is the default. A user can also disable the
+built-in class with the annotation `orchestra.dev/disabled: "true"`, which removes that mark too.
 """
 
 import contextlib
@@ -34,7 +34,7 @@ class IngressClassReconciler:
         self.informers = (self._classes,)
 
     def all_keys(self) -> list[str]:
-        """Returns the only key, which is the name of the class."""
+        """Returns the work queue keys to reconcile at startup. The only one is the name of the class."""
         return [classes.OWN_CLASS]
 
     async def reconcile(self, key: str) -> ReconcileResult:

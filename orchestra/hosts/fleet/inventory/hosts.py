@@ -1,4 +1,4 @@
-"""The data classes of an inventory, and the parser of host patterns such as `pi@pi[1:6]:22`.
+"""The data classes of an inventory, and the parser of host patterns such as `admin@node[1:6]:22`.
 
 An inventory is a file that lists the hosts of a "fleet": a cluster that `orchestra fleet` manages over SSH.
 The parameter `line` is a line number in that file, for error messages, or 0 if there is none.
@@ -36,7 +36,8 @@ class InventoryHost:
     name: str = ""
     # The address at which other hosts reach it. If it is empty, it is detected.
     address: str = ""
-    # Its roles, "master" (control plane) and "agent" (node). It is empty if the inventory assigns none.
+    # Its roles: "master" (control plane), "agent" (runs pods), or both. If the inventory gives none, it is
+    # empty until `plans.assign_roles` has chosen them.
     roles: frozenset[str] = frozenset()
     # Further arguments for ssh.
     ssh_options: tuple[str, ...] = ()

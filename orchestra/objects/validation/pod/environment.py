@@ -23,7 +23,7 @@ _SOURCES = "`fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
 def validate_environment(
     errors: FieldErrors, container: core.Container, path: str, volumes: Mapping[str, str]
 ) -> None:
-    """Checks env and envFrom. `volumes` maps the name of each volume of the pod to its type.
+    """Checks env and envFrom. The keys of `volumes` are the names of the pod's volumes.
 
     An invalid name or key in an optional reference to a ConfigMap or Secret is a lenient error, because
     Orchestra 0.4.0 started such a container.
@@ -51,7 +51,10 @@ def validate_environment(
 
 
 def _source_name_problem(text: str) -> str | None:
-    """Checks a ConfigMap's or Secret's name in envFrom. Kubernetes accepts a trailing "-" there."""
+    """Checks a ConfigMap's or Secret's name in envFrom.
+
+    Kubernetes accepts a trailing "-" there, so a letter is appended to such a name before the check.
+    """
     return names.dns_subdomain(text + "a" if text.endswith("-") and len(text) > 1 else text)
 
 

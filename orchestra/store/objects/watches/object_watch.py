@@ -11,8 +11,8 @@ If the client is too slow, the cache drops the cursor, and the watch goes back t
 the plain key-value store, without the deadlines and the translation of errors that `GuardedStore` adds.
 
 A `Filter` has the kind, the key range and the selectors of a watch. An `EventFactory` turns stored values and
-their changes into the events that the client sees. `WatchCache.throttle` lets only one watch proceed in each
-iteration of the event loop, so that watches do not delay the store's replication, which shares that loop.
+their changes into the events that the client sees. Of the watches that await `WatchCache.throttle`, only one
+proceeds in each event loop iteration, so that they do not delay the store's replication on the same loop.
 """
 
 import asyncio
@@ -101,7 +101,10 @@ class ObjectWatch(Generic[ObjectT_co]):
 
     @property
     def read_revision(self) -> int:
-        """Like `revision`, but it may also advance over writes outside the watch's key range."""
+        """Like `revision`, but it may also advance over writes outside the watch's key range.
+
+        An informer uses it to tell that its cache is up to date, even if recent writes were to other kinds.
+        """
         return self.revision if self._watch is None or self._changes else self._watch.read_revision
 
     def __aiter__(self) -> Self:
@@ -124,8 +127,7 @@ class ObjectWatch(Generic[ObjectT_co]):
                 self._must_yield = True
             else:
                 batch = cursor.take()
-                # The cache is a linked list of batches, and `next_link_weight` is the size of the next one
-                # that the cursor has not read, or 0 if there is none.
+                # `next_link_weight` is above 0 if the cursor still has unread events.
                 self._must_yield = cursor.next_link_weight > 0
                 if batch is None and not self._must_yield:
                     await cursor.changed()
@@ -239,7 +241,7 @@ class ObjectWatch(Generic[ObjectT_co]):
     async def _check_not_future(self) -> None:
         """Refuses a revision that the store has not reached, for instance after a backup was restored.
 
-        The watch would wait until the store gets there, and miss all events before.
+        Otherwise the watch would silently skip every write until the store reaches that revision.
         """
         if self._revision <= self._store.unguarded.revision:
             return

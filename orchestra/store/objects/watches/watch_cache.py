@@ -43,14 +43,16 @@ from orchestra.store.objects.watches.watcher_index import WatcherIndex
 
 log = get_logger("store.feeds")
 
-# A cursor is dropped when the changes of the kind since its first unread event exceed this weight.
+# A cursor is dropped once the feed has read more than this weight of changes since the cursor's first unread
+# event. Changes that its filter rejects count too.
 MAX_LAG_BYTES: Final = 4 << 20
 # A feed keeps the kind's newest changes up to this weight. A watch can resume from them even if writes of
 # other kinds have caused the store's history to be compacted.
 RECENT_BYTES: Final = 256 * 1024
 # A feed outlives its last watcher by this long, in case the client reconnects.
 LINGER_SECONDS: Final = 60.0
-# All watchers get a bookmark once both this many revisions and this many seconds have passed since the last.
+# All watchers get a bookmark once the store has advanced by BOOKMARK_EVENTS revisions since the last
+# bookmark, and BOOKMARK_SECONDS have passed too.
 BOOKMARK_EVENTS: Final = 500
 BOOKMARK_SECONDS: Final = 5.0
 # A feed yields to the event loop after it has evaluated this many filters.
@@ -146,7 +148,7 @@ class Cursor:
             link = link.next
         self._link = link
         if events and events[0].revision <= self._revision:
-            # The watch began at a revision that the feed had not reached.
+            # The watch asked to start at a revision ahead of the feed. Skip the events up to that revision.
             events = [event for event in events if event.revision > self._revision]
         if not (events or self.bookmark_due):
             return None
