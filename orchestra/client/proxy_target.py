@@ -13,7 +13,7 @@ from orchestra.base.errors import NotFound, Unavailable
 from orchestra.client.client import Client
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
 from orchestra.objects.network.proxy_targets import (
-    SERVICE_NAME,
+    SERVICE_NAME_LABEL,
     Target,
     declared_port,
     parse_target,
@@ -34,8 +34,7 @@ async def pod_port(client: Client, namespace: str, target: Target) -> int:
 
 async def service_slices(client: Client, namespace: str, name: str) -> list[discovery.EndpointSlice]:
     """Returns the EndpointSlices of a Service. Raises: ApiError."""
-    # SERVICE_NAME is the label kubernetes.io/service-name.
-    found = await client.list(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}")
+    found = await client.list(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME_LABEL}={name}")
     return found.items
 
 

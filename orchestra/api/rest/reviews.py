@@ -46,6 +46,7 @@ def add_reviews(routes: Routes, gate: Gate) -> None:
                 partial(getattr, module, kind),
                 namespaced=kind.startswith("Local"),
                 handlers={"create": handler},
+                # With None, the caller needs the usual permission to create the resource.
                 required_rights=_self_review_rights if kind.startswith("Self") else None,
             )
         )

@@ -37,7 +37,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.dns_service import DNS_SERVICE, is_served_by_nodes
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
-from orchestra.objects.network.proxy_targets import SERVICE_NAME
+from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored_hash
@@ -280,8 +280,9 @@ async def _service_targets(
     # adding a selector or by changing the labels that Orchestra created it with.
     if (meta.namespace, meta.name) == DNS_SERVICE and is_served_by_nodes(service):
         return [ConnectionTarget(DNS_ENDPOINT, port.protocol, port.port, version)]
-    # SERVICE_NAME is the label by which an EndpointSlice names its Service.
-    slices = (await client.list(ENDPOINT_SLICE, meta.namespace, labels=f"{SERVICE_NAME}={meta.name}")).items
+    slices = (
+        await client.list(ENDPOINT_SLICE, meta.namespace, labels=f"{SERVICE_NAME_LABEL}={meta.name}")
+    ).items
     pods = (
         await selected_pods(client, service)
         if service.spec.selector

@@ -24,7 +24,7 @@ from orchestra.control.edge.proxies import Proxies, ProxyNode
 from orchestra.objects import intstr
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, SERVICE_CIDR, ApiObject
-from orchestra.objects.network.proxy_targets import SERVICE_NAME
+from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, discovery, meta
 from orchestra.pb import routes_v1_pb2 as routes
@@ -80,8 +80,9 @@ class FrontServices:
         def handler(old: ApiObject | None, new: ApiObject | None) -> None:
             obj = next((each for each in (new, old) if each and is_front_service(each)), None)
             if obj is not None:
-                # SERVICE_NAME is the label in which an EndpointSlice names its Service.
-                changed((obj.metadata.namespace, obj.metadata.labels.get(SERVICE_NAME, obj.metadata.name)))
+                changed(
+                    (obj.metadata.namespace, obj.metadata.labels.get(SERVICE_NAME_LABEL, obj.metadata.name))
+                )
 
         return [self._services.subscribe(handler), self._slices.subscribe(handler)]
 
@@ -240,7 +241,7 @@ def _empty_slice(
 ) -> discovery.EndpointSlice:
     owner_meta = service.metadata
     labels = {
-        SERVICE_NAME: owner_meta.name,
+        SERVICE_NAME_LABEL: owner_meta.name,
         _MANAGED_BY: _MANAGER,
         "endpointslice.kubernetes.io/managed-by": _MANAGER,
     }

@@ -6,8 +6,8 @@ proxies. The front "nodes/80" is port 80 on the nodes' IP addresses. The front "
 
 Each agent (the node daemon, like the kubelet) sends a ProxyReport (`routes_v1.proto`). Its `ports` has the
 port number of each front that the proxy serves, and `unserved_fronts` the reason for each other front.
-`refused` has the routing rules and certificates that the proxy has left out, and `problem` says why the node
-runs no proxy at all.
+`refused` says for each object why the proxy has rejected its routing rules or its certificate, and `problem`
+says why the node runs no proxy at all.
 
 The class `Edge` in `context.py` sends the routing rules to the selected nodes. The controllers of Ingresses
 and Gateways derive statuses and EndpointSlices from the reports.
@@ -43,8 +43,7 @@ class ProxyNode(NamedTuple):
     addresses: tuple[str, ...]
     # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs.
     public_addresses: tuple[str, ...]
-    # The port on the node's address at which the front is served. It may differ from the port in the front's
-    # name.
+    # The port on the node's address that serves the front. It may differ from the port in the front's name.
     port: int
 
 
@@ -89,11 +88,12 @@ def _summarize(node: core.Node) -> _NodeSummary:
         )
         for wanted in ("InternalIP", "ExternalIP")
     )
-    # An agent puts its Orchestra release into kubeletVersion. If there is no release, the node has no agent.
+    # An agent puts its Orchestra version into kubeletVersion. A Node where that is empty has no agent.
     release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
     # Orchestra 0.3 and 0.4 have no proxy.
     supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
+    # The label NETWORK_LABEL names the node's kind of pod network. HOST, or no label, means that it has none.
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
     created = node.metadata.creationTimestamp.seconds
     return _NodeSummary(

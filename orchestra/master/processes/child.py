@@ -2,7 +2,7 @@
 
 A child runs either an API server or the "control plane", which in this file means only the scheduler, the
 controllers and the connections to the node agents. These run only on the master that is the leader. The
-parent process has the store and the listening socket, and starts this program in `process.py`.
+parent process has the store and the listening socket. Its module `process.py` starts this program.
 
 The arguments are the child's name, the parent's version, and three file descriptors: the link (a socket for
 calls between parent and child), the socket on which the parent hands over client connections, and the shared
@@ -84,14 +84,14 @@ class Child:
         # Authenticates, authorizes and rate-limits API calls. With `trusts_local`, root and the master's own
         # Unix user need no credentials on this machine.
         self._gate = Gate(keys, settings.caller_limits, audit, trusts_local=settings.trusts_local)
-        # Rate limits apply to all processes together. `unshared` counts the requests and streams of callers
-        # at this process that `exchange` has not yet reported to the parent.
+        # Rate limits apply to all processes together. `unshared` counts the requests and open streams (such
+        # as watches) at this process that `exchange` has not yet reported to the parent.
         self._gate.usage.unshared = Charges()
         # The interface to the store, to the leader election and to the list of masters.
         self._backend = LinkedBackend(link, LinkedStore(link, revision), self._gate, startup.state)
 
-    async def run(self, connections: socket.socket, loop_monitor: LoopMonitor) -> None:
-        """Serves the connections that arrive on `connections`, until the parent calls `stop`."""
+    async def run(self, handoff_socket: socket.socket, loop_monitor: LoopMonitor) -> None:
+        """Serves the client connections that the parent hands over, until the parent calls `stop`."""
         backend = self._backend
         startup = self._startup
         # `assemble` creates the components of a master's process, such as its API server. `started_seconds`
@@ -143,12 +143,14 @@ class Child:
                 # Serve without listening, since the parent hands over the connections.
                 server.rpc.open()
             try:
-                supervisor.start("connections", partial(connection_handoff.receive, connections, server.rpc))
+                supervisor.start(
+                    "connections", partial(connection_handoff.receive, handoff_socket, server.rpc)
+                )
                 await self._link.call("report_ready", address)
                 supervisor.start("silence", self._watch_silence)
                 await self._stop.wait()
             finally:
-                # `web` dispatches the plain HTTP requests, such as those of the REST API.
+                # Ends the streams of the REST API, such as watches, which would delay the shutdown.
                 parts.web.stop()
                 await server.stop(STOP_GRACE_SECONDS)
 
@@ -168,8 +170,8 @@ class Child:
             # `names` returns the names of all masters. With only one, there is no other to turn to.
             if self._silent_intervals == _REDIRECT_INTERVALS and len(backend.names()) > 1:
                 log.warning(_PARENT_SILENT)
-                # This marks the master as cut off from the others. It then ends its clients' watches, and
-                # refuses the calls of clients that know other masters.
+                # This marks the master as cut off from the others. It then ends the watches and refuses the
+                # calls of each client which declares that it can fail over to another master.
                 backend.contact.set_problem(_PARENT_SILENT)
             elif self._silent_intervals == _STEP_DOWN_INTERVALS and len(backend.names()) > 1:
                 # Setting this event ends the current term of leadership, which stops the controllers.
@@ -214,6 +216,7 @@ class Child:
 
     async def backup_parts(self, images: bool, volumes: bool) -> AsyncGenerator[backup.ItemPart, None]:
         """Yields the chunks of pushed images and of volume data, for a scheduled backup."""
+        # The `parts` of a backup are its chunks, and have nothing to do with MasterParts.
         chunks = self._parts.server.backups.parts(images=images, volumes=volumes)
         async with contextlib.aclosing(chunks):
             async for chunk in chunks:
@@ -226,7 +229,7 @@ class Child:
 
 async def _run(name: str, descriptors: list[int]) -> None:
     loop = asyncio.get_running_loop()
-    link_descriptor, connections_descriptor, revision_descriptor = descriptors
+    link_descriptor, handoff_descriptor, revision_descriptor = descriptors
     link = ProcessLink()
     await loop.create_unix_connection(lambda: link, sock=socket.socket(fileno=link_descriptor))
     startup: StartupInfo = await link.call("startup_info")
@@ -239,9 +242,9 @@ async def _run(name: str, descriptors: list[int]) -> None:
     with (
         CycleCollector(),
         LoopMonitor() as loop_monitor,
-        socket.socket(fileno=connections_descriptor) as connections,
+        socket.socket(fileno=handoff_descriptor) as handoff_socket,
     ):
-        await first_of(child.run(connections, loop_monitor), _exit_when_lost(link))
+        await first_of(child.run(handoff_socket, loop_monitor), _exit_when_lost(link))
     link.close()
     await link.lost.wait()
 

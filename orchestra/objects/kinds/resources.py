@@ -31,7 +31,7 @@ _ServedT = TypeVar("_ServedT", bound=ApiObject)
 
 
 class View(Generic[_StoredT, _ServedT]):
-    """Converts between a stored kind and another form of it. A conversion returns a new object."""
+    """The conversions between a stored kind and a view of it. A conversion returns a new object."""
 
     message: type[_ServedT]
     # The descriptions for `explain` and OpenAPI, by message name and field name.
@@ -183,7 +183,7 @@ def view_of_message(message: "type[Message]") -> Resource | None:
 
 
 def view_named(word: str) -> Resource | None:
-    """Returns the built-in view that a user means by `hpa.v1.autoscaling` or `events.events.k8s.io`."""
+    """Returns the built-in view with a name like `hpa.v1.autoscaling` or `events.events.k8s.io`, or None."""
     name, _, qualifier = word.lower().partition(".")
     for resource in VIEWS:
         # `events.events.k8s.io` names the view, since the stored Events are in the core group. But

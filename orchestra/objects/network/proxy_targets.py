@@ -12,7 +12,7 @@ from orchestra.objects.network.endpoint_conditions import is_ready
 from orchestra.pb import core, discovery
 
 # The label by which an EndpointSlice names its Service.
-SERVICE_NAME: Final = "kubernetes.io/service-name"
+SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
 
 
 class Target(NamedTuple):

@@ -10,7 +10,7 @@ from orchestra.pb import core
 
 # The prefix of the deprecated annotation for an AppArmor profile. A container's name follows it.
 APP_ARMOR_ANNOTATION_PREFIX = "container.apparmor.security.beta.kubernetes.io/"
-_ANNOTATED_TYPES = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
+_PROFILE_TYPE_BY_ANNOTATION_VALUE = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
 _BANDWIDTH_ANNOTATIONS = ("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")
 _NO_SELINUX = "it is ignored: nodes give containers no SELinux label"
 
@@ -30,8 +30,8 @@ def apparmor_of(pod: core.Pod, container: core.Container) -> core.AppArmorProfil
     annotated = pod.metadata.annotations.get(APP_ARMOR_ANNOTATION_PREFIX + container.name, "")
     if annotated.startswith("localhost/"):
         return core.AppArmorProfile(type="Localhost", localhostProfile=annotated.removeprefix("localhost/"))
-    if annotated in _ANNOTATED_TYPES:
-        return core.AppArmorProfile(type=_ANNOTATED_TYPES[annotated])
+    if annotated in _PROFILE_TYPE_BY_ANNOTATION_VALUE:
+        return core.AppArmorProfile(type=_PROFILE_TYPE_BY_ANNOTATION_VALUE[annotated])
     return pod.spec.securityContext.appArmorProfile
 
 

@@ -6,7 +6,7 @@ documents each attribute and hook of a strategy.
 Syntax checks (`names.*` and `*_problem`) return an error message, or None if the text is valid. `with_paths`
 yields each item of a list with its field path, such as `spec.rules[0]`. Objects are Kubernetes' protobuf
 messages, in which a rule's `http` is at `rule.ingressRuleValue.http`. CLASS_ANNOTATION is
-`kubernetes.io/ingress.class`, and SERVICE_NAME is the label `kubernetes.io/service-name` of EndpointSlices.
+`kubernetes.io/ingress.class`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,7 +17,7 @@ from orchestra.objects import names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
 from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, ApiObject
 from orchestra.objects.network.ingress_classes import CLASS_ANNOTATION, OWN_CLASS, class_of
-from orchestra.objects.network.proxy_targets import SERVICE_NAME
+from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.service import endpoints_text
@@ -141,7 +141,10 @@ class IngressStrategy(Strategy[networking.Ingress]):
             return [RelatedQuery(SERVICE, namespace), RelatedQuery(ENDPOINT_SLICE, namespace)]
         return [
             *(RelatedQuery(SERVICE, namespace, fields=f"metadata.name={name}") for name in services),
-            *(RelatedQuery(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}") for name in services),
+            *(
+                RelatedQuery(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME_LABEL}={name}")
+                for name in services
+            ),
         ]
 
     def describe(self, out: Description, obj: networking.Ingress, related: Sequence[ApiObject]) -> None:
@@ -179,7 +182,7 @@ class _Backends:
         self._slices: dict[str, list[discovery.EndpointSlice]] = {}
         for obj in related:
             if isinstance(obj, ENDPOINT_SLICE.message):
-                self._slices.setdefault(obj.metadata.labels.get(SERVICE_NAME, ""), []).append(obj)
+                self._slices.setdefault(obj.metadata.labels.get(SERVICE_NAME_LABEL, ""), []).append(obj)
 
     def text(self, backend: networking.IngressBackend) -> str:
         if not backend.HasField("service"):

@@ -8,7 +8,7 @@ A ResourceQuota limits the total resource usage and the number of objects in a n
 
 `errors.with_kubernetes_path` and `errors.with_kubernetes_reason` return a view of `errors`. For violations
 recorded through it, REST clients such as kubectl see the field path or reason that Kubernetes would report,
-while Orchestra's command line shows the original one.
+while Orchestra's command line shows the check's own, such as a path that includes the list index.
 
 `kind_using(name)` returns the built-in kind whose objects consume a quota resource, such as Pod for
 `requests.cpu`, or None if there is none.
@@ -174,6 +174,7 @@ def _validate_scope(
             f"{path}.values", list(requirement.values), "must be set for In and NotIn, and only then"
         )
     for resource in resources:
+        # A BestEffort pod has no requests or limits for cpu and memory.
         is_never_used = name == "BestEffort" and resource.endswith(("cpu", "memory"))
         # Reject a standard resource that objects in this scope never consume, because its usage would always
         # be 0. `scope.kind` is the kind that the scope applies to: Pod or PersistentVolumeClaim.

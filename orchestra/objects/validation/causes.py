@@ -2,9 +2,9 @@
 
 A `Violation` is one validation error: the named tuple (path, message, reason). Its path leads to the
 offending value, so that the command line can show its line in a manifest. Kubernetes often names the
-enclosing list or map instead, or a path that does not exist in the object. Programs compare the causes in an
-error's Status with Kubernetes', so REST clients get "Kubernetes' version" of a violation: the same error with
-Kubernetes' path and reason.
+enclosing list or map instead, or a path that does not exist in the object. Client programs expect Kubernetes'
+paths and reasons in an error's `details.causes`. So REST clients get "Kubernetes' version" of a violation:
+the same error with Kubernetes' path and reason.
 
 A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`). The
 write path in `orchestra.store.objects` selects Kubernetes' version with `as_in_kubernetes`.
@@ -60,7 +60,10 @@ def _kubernetes_version(violation: Violation) -> Violation:
 
 
 def with_path_prefix(prefix: str, violation: Violation) -> Violation:
-    """Puts `prefix` before Orchestra's path and Kubernetes' path. The result is never lenient."""
+    """Puts `prefix` before Orchestra's path and Kubernetes' path.
+
+    The result is never lenient, even if `violation` is, so it always rejects the write.
+    """
     if isinstance(violation, CombinatorViolation):
         return violation._replace(path=prefix + violation.path)
     path, message, reason = _kubernetes_version(violation)

@@ -63,6 +63,7 @@ def unavailable_volume_warning(path: str, field: str) -> Violation:
         return Violation(
             f"{path}.{field}", "no node provides such volumes: a pod that mounts it cannot start"
         )
+    # Kubernetes' warning spells the field `storageos` as "storageOS".
     return Violation(f"{path}.{'storageOS' if field == 'storageos' else field}", _REMOVED_VOLUMES[field])
 
 

@@ -35,6 +35,7 @@ def validate_claim_spec(errors: FieldErrors, spec: core.PersistentVolumeClaimSpe
     if "storage" not in spec.resources.requests:
         errors.required(f"{path}.resources[storage]")
     else:
+        # `string` is the text of a Quantity message, such as "10Gi".
         validate_positive(errors, f"{path}.resources[storage]", spec.resources.requests["storage"].string)
     _validate_other_amounts(errors.lenient, spec.resources, f"{path}.resources")
     validate_class_name(errors, f"{path}.storageClassName", spec.storageClassName)

@@ -76,13 +76,13 @@ class FieldErrors:
 
     The methods from `required` to `too_many` always add a violation. Those from `check` on add one only if
     the value is bad. `lenient` and the methods `with_kubernetes_*` return a view: another FieldErrors, which
-    adds to the same list, but marks the violations that it adds.
+    adds to the same list, but makes its violations lenient, or gives them Kubernetes' path or reason.
     """
 
     # The next three attributes are defaults, which a view overrides on its own instance.
     _violation_class: type[Violation] = Violation
-    # Replacements of path prefixes, as (Orchestra's path, Kubernetes' path). `_add` applies them in this
-    # order, which begins with that of the latest `with_kubernetes_path` call.
+    # Replacements of path prefixes, as (Orchestra's path, Kubernetes' path), from the newest to the oldest.
+    # `_add` applies them in this order.
     _kubernetes_paths: tuple[tuple[str, str], ...] = ()
     # The reason that REST clients get instead of the violation's own, or "" to keep that.
     _kubernetes_reason = ""
@@ -143,7 +143,7 @@ class FieldErrors:
             self.violations[-1] = violation
 
     def extend(self, path: str, violations: Iterable[Violation]) -> None:
-        """Adds violations whose paths are relative to `path`. It ignores a view's marks, such as lenient."""
+        """Adds violations whose paths are relative to `path`. A view's settings do not apply to them."""
         for violation in violations:
             self._append(with_path_prefix(f"{path}." if path else "", violation))
 

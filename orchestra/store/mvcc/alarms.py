@@ -1,4 +1,4 @@
-"""etcd's alarms, NOSPACE and CORRUPT, as part of the replicated key-value state machine.
+"""The alarms NOSPACE and CORRUPT of Orchestra's key-value store, which implements etcd's API.
 
 An alarm (an `AlarmMember`) is the id of a Raft member together with its problem. While any alarm is raised,
 the whole cluster refuses some or all writes, by the same rules as etcd. A Command is a write request that the
@@ -54,8 +54,8 @@ class Alarms:
     def check(self, command: Command) -> None:
         """Checks that no alarm forbids the command. Raises: SpaceExceeded, Corrupt.
 
-        LeaseRevoke ends an etcd lease on request. The store removes expired leases with another command,
-        LeaseExpire, which is never forbidden because it frees space.
+        LeaseRevoke ends a lease (a time to live for keys) at a client's request. The store removes expired
+        leases with another command, LeaseExpire, which is never forbidden because it frees space.
         """
         types = {raised.alarm for raised in self._raised}
         if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):

@@ -1,8 +1,8 @@
 """Sets of IP addresses as bitmaps, for the election of the nodes that announce LoadBalancer addresses.
 
-As in MetalLB's layer 2 mode, the nodes elect one of them to answer ARP and NDP for each address. Each node
-broadcasts the set of addresses for which it answers. A "packed" address is its 4 or 16 bytes, as in
-`ipaddress`.
+As in MetalLB's layer 2 mode, one node is elected for each address, and answers ARP and NDP for it. Each node
+broadcasts the set of addresses for which it answers. A "packed" address is its 4 or 16 bytes, as in Python's
+`ipaddress` module.
 
 A *block* is the 256 addresses that differ only in their last byte. LoadBalancer addresses are allocated
 consecutively from a pool, so a set usually needs only a few blocks, each with one 256-bit integer.

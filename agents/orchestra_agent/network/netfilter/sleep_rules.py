@@ -9,8 +9,8 @@ Holding connections: while a Service is asleep, the verdict map `services` sends
 `scale_to_zero/packet_holder.py` holds it until a pod has started, but at most for HOLD_SECONDS.
 
 Measuring idle time: `ruleset.py` keeps the frontends of these Services, asleep or awake, in the set `used`.
-The first and last packets of a TCP connection, and all packets of other protocols, reset their frontend's
-timeout in that set. `scale_to_zero/idle_time.py` computes the idle time from what is left of that timeout.
+TCP packets with SYN, FIN or RST, and all packets of other protocols, reset their frontend's timeout in that
+set. `scale_to_zero/idle_time.py` computes the idle time from what is left of that timeout.
 """
 
 from typing import Final
@@ -20,8 +20,7 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter.base_rules import WITH_PORTS, family_keyword
 
 HOLDING_CHAIN: Final = "asleep"
-# This chain stays empty until `packet_queue.py` opens the queue, and adds a rule here that sends packets to
-# it.
+# This chain is empty until `packet_queue.py` opens the queue and adds the rule that sends packets there.
 QUEUE_CHAIN: Final = "to_queue"
 USED_SET: Final = "used"
 # The timeout of the elements of `used`. It serves as a stopwatch, and is so long that it should never run
@@ -40,8 +39,7 @@ def sleep_table(names: KernelNames, version: int) -> str:
     destination = f"{ip} daddr . meta l4proto . th dport"
     original_destination = f"ct original {ip} daddr . meta l4proto . ct original proto-dst"
     # WITH_PORTS matches the protocols that have ports: TCP, UDP and SCTP.
-    # The chain `refused` exists already, and nft appends to a chain that is declared again. The rules of
-    # `base_rules.py` jump to it for each TCP RST that refuses a new connection.
+    # The chain `refused` exists already, and nft appends to a chain that is declared again.
     return f"""table {ip} {names.table} {{
     set {USED_SET} {{ type {frontend}; flags dynamic, timeout; timeout {USED_SECONDS // 86_400}d; }}
     # The rate limit of each frontend whose packets are being held.

@@ -1,10 +1,10 @@
 """Keeps a node's network devices and routes in their desired state, and checks that packets get through.
 
-`NodeNetwork` calls `NodeRoutes.sync` when the cluster's topology changes, and runs the four background tasks
-at the end of this file. A sync repairs the node's own devices (`device_repair.py`), and then writes the
-routes to the pod CIDRs of other nodes (`peers.py`). A *path* leads to one such CIDR, directly or through a
-VXLAN tunnel. The path checks (`paths/checks.py`) send ICMP probes along the paths, and can override a route
-so that it uses the tunnel or a smaller MTU.
+`sync` is called when the cluster's topology changes. It repairs the node's own devices (`device_repair.py`),
+and then writes the routes to the pod CIDRs of other nodes (`peers.py`). A *path* leads to one such CIDR,
+directly or through a VXLAN tunnel. The path checks (`paths/checks.py`) send ICMP probes along the paths, and
+can override a route so that it uses the tunnel or a smaller MTU. A `wire.NodeNetwork` is the control plane's
+message about one node, with its IP address and its pod CIDRs.
 
 The layout is the node's address ranges and device names. A rootless node agent runs as an ordinary user, and
 has its pod network in a separate network namespace, which slirp4netns connects to the machine's network.
@@ -75,8 +75,8 @@ class NodeRoutes:
         # The result of the last sync.
         self.state = RoutingState()
         # Whether this node handles the connections that programs outside of pods make to cluster IPs. Several
-        # nodes may share a machine, and then only one of them does. It wins these connections by giving its
-        # routes to the Service CIDRs a lower metric.
+        # nodes may share a machine, and then only one of them does. That node gives its routes to the Service
+        # CIDRs a lower metric, so that the kernel prefers them.
         self._serves_host = False
         # Whether this agent has turned checksum offload off on the tunnel, for the sake of rootless nodes.
         self._is_offload_disabled = False
@@ -87,7 +87,7 @@ class NodeRoutes:
         self._probe_layout_changed = asyncio.Event()
         self._sync_needed = asyncio.Event()
         self._check_results_changed = asyncio.Event()
-        # The ifindex of this node's tunnel device and of each of its pod devices.
+        # The ifindex of this node's tunnel device and of each pod's veth.
         self._own_ifindexes: set[int] = set()
 
     @property
@@ -131,8 +131,9 @@ class NodeRoutes:
                 # For example, a device was deleted during the sync.
                 self.state = replace(self.state, error=f"routes cannot be set ({error.strerror or error})")
                 return
-            # New pods get an MTU that fits all paths, and a pod whose device is missing gets a new one.
+            # New pods get an MTU that fits all paths.
             self._pods.mtu = self.state.mtu
+            # Creates a new veth for each pod whose veth has been deleted.
             await self._pods.reconnect(layout, device_names)
         self._update_checks(layout if self.state.paths else None)
 
@@ -182,8 +183,7 @@ class NodeRoutes:
             from orchestra_agent.network.routing.paths.checks import PathChecks
 
             self._checks = PathChecks(self._is_ready, self._check_results_changed.set, random.Random())
-            # Keep the overrides from before the agent's restart. `sync` has read them from the kernel's
-            # routes.
+            # Keep the overrides from before the agent's restart, which `sync` has read from the kernel.
             self._checks.overrides = dict(self.state.overrides)
         if self._checks is not None:
             self._checks.set_paths(self.state.paths)
@@ -258,8 +258,7 @@ class NodeRoutes:
         from orchestra_agent.network.routing.paths.sockets import ProbeSockets
 
         with contextlib.ExitStack() as stack:
-            # The prober sends the probes through its `transport`, and handles replies and other nodes'
-            # probes.
+            # The prober sends probes through its `transport`, and handles replies and other nodes' probes.
             prober = checks.prober
             try:
                 prober.transport = stack.enter_context(ProbeSockets(layout, prober.on_reply, prober.on_probe))

@@ -18,7 +18,8 @@ from orchestra.base.addresses import host_port
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.environment import variable_name
 
-# A Service has at least seven variables, and the kernel limits a program's environment to 2 MiB.
+# Only this many Services, the first by name, get variables. Each has at least seven, and the kernel limits a
+# program's environment to 2 MiB.
 SERVICES_MAX = 1000
 
 

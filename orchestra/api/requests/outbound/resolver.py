@@ -14,7 +14,7 @@ from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from orchestra.objects.network.endpoint_conditions import is_last_resort
 from orchestra.objects.network.proxy_targets import (
-    SERVICE_NAME,
+    SERVICE_NAME_LABEL,
     ServiceEndpoint,
     declared_port,
     ready_endpoints,
@@ -50,8 +50,9 @@ async def resolve_endpoints(
         raise RemoteError(
             FailureCause.NO_SERVICE, f'no service port {server.port} found for service "{name}"'
         )
-    # SERVICE_NAME is the label kubernetes.io/service-name.
-    slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
+    slices = await objects.list(
+        ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME_LABEL: name})
+    )
     endpoints = ready_endpoints(service, slices.items, ports[0].name)
     if not endpoints and not service_may_sleep(slices.items):
         # kube-apiserver calls the cluster IP, which falls back on terminating pods that still serve.

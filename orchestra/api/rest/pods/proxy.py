@@ -28,7 +28,7 @@ from orchestra.api.rest.calls import RestCall
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
 from orchestra.objects.network.proxy_targets import (
-    SERVICE_NAME,
+    SERVICE_NAME_LABEL,
     Target,
     declared_port,
     parse_target,
@@ -110,8 +110,7 @@ class ProxyHandlers:
             return await self._to_endpoint(call, target, service, slices)
 
     async def _slices(self, service: core.Service) -> list[discovery.EndpointSlice]:
-        # SERVICE_NAME is the label kubernetes.io/service-name.
-        labels = parse_label_selector(f"{SERVICE_NAME}={service.metadata.name}")
+        labels = parse_label_selector(f"{SERVICE_NAME_LABEL}={service.metadata.name}")
         found = await self._objects.list(ENDPOINT_SLICE, service.metadata.namespace, labels=labels)
         return found.items
 

@@ -13,8 +13,8 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core
 
-# The scheduler prefers not to put a pod on a node where another pod of the same controller has just failed.
-# The penalty ends this long after the failed pod's creationTimestamp.
+# The scheduler prefers not to put a pod on a node where another pod of the same controller has failed. This
+# penalty ends this long after the failed pod's creationTimestamp, so a pod that fails later causes none.
 FAILURE_PENALTY_NS: Final = 300 * NS_PER_SECOND
 
 

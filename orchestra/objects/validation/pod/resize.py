@@ -15,7 +15,8 @@ _RESIZABLE = ("cpu", "memory")
 
 def validate_pod_resize(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that only cpu and memory change, that no request or limit is removed, and that QoS is kept."""
-    # The annotation kubernetes.io/config.mirror marks the mirror pod of a static pod.
+    # The annotation kubernetes.io/config.mirror marks the mirror pod of a static pod. An error with an empty
+    # path is about the whole pod.
     if MIRROR in old.metadata.annotations:
         errors.forbidden(path="", detail="static pods cannot be resized")
         return

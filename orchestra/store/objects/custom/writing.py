@@ -47,7 +47,7 @@ T = TypeVar("T")
 class CustomWriter:
     """Builds the write requests for custom objects.
 
-    `kinds` has the current CRDs. `scope_factory` creates the WriteScope of a write.
+    `kinds` has the current CRDs. Of `scope_factory`, only the method `scope` is used, to create WriteScopes.
     """
 
     def __init__(self, kinds: Registry, converter: Converter, scope_factory: FieldManagers) -> None:
@@ -60,8 +60,8 @@ class CustomWriter:
     ) -> WriteOptions:
         """Returns the options with `view` set to a version of the current CRD.
 
-        The version is that of the existing `view`, or else `api_version`, or else the storage version. Each
-        attempt of a write calls this again, because the CRD may have changed. Raises: NotFound.
+        The version is that of the existing `view`, or else `api_version`, or else the CRD's storage version.
+        Each attempt of a write calls this again, because the CRD may have changed. Raises: NotFound.
         """
         definition = cast("CustomDefinition | None", self._kinds.definition(kind))
         if definition is None:
@@ -120,6 +120,7 @@ class CustomWriter:
         write_options = self.with_current_version(kind, self.with_stored_version(kind, write_options, stored))
         form = cast("CustomVersion", write_options.view)
         name = stored.metadata.name
+        # Whether the version has the subresource. "" stands for the object itself.
         if not {"": True, "status": form.has_status, "scale": form.scalable}.get(subresource):
             raise NotFound(
                 f'{kind.resource} have no subresource "{subresource}"', kind=kind.resource, name=name
@@ -158,8 +159,8 @@ class CustomWriter:
         # Computes the packed managed fields that the object has after this write.
         pack = partial(recording.pack_after_write, new=new, old=old)
         if old is not None and new.content != old.content and request.form.definition.webhook:
-            # A failure of the webhook (InternalError) must not fail the write. The last line of this method
-            # then computes the managed fields from the unconverted objects.
+            # A failure of the webhook (InternalError) must not fail the write. The managed fields are then
+            # computed from the unconverted objects instead.
             with suppress(InternalError):
                 request.packed_managed_fields = await self.run_with_conversions(scope, request.is_large, pack)
                 return
@@ -236,5 +237,6 @@ class _CachedConversions(CustomVersionForm):
         return self._conversions[key]
 
     def to_stored(self, obj: Any) -> Any:
-        # `adopt` sets the object's apiVersion and kind to this version's. It does not convert the content.
+        # Like CustomVersion's `to_stored`, this does not convert to the storage version, so it needs no
+        # webhook. `adopt` only sets the object's apiVersion and kind to this version's.
         return self._form.adopt(obj)

@@ -40,10 +40,10 @@ def _namespace_of(rule: routes.Rule) -> str:
 
 
 def trusted_namespaces(host: routes.Host) -> set[str] | None:
-    """Returns the namespaces whose wildcards may serve a host whose rules all come from Ingresses.
+    """Returns the namespaces whose wildcards may serve a host: those of its Ingresses, and ADMIN_NAMESPACE.
 
-    For any other host it returns None, because the Gateway API itself defines which namespaces share a
-    listener.
+    Returns None, for no restriction, if no rule of the host comes from an Ingress. It also does so if a rule
+    comes from the Gateway API, which itself defines which namespaces share a listener.
     """
     namespaces = set()
     for rule in host.rules:
@@ -65,7 +65,8 @@ def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, rout
     """Returns the hosts, with `ends_search` set on each that a wildcard of an untrusted namespace matches.
 
     `ends_search` keeps the proxy from falling back to wildcard hosts. As in ingress-nginx, a request that
-    matches none of the host's rules then goes to the default backend.
+    matches none of the host's rules then goes to the default backend. A host with a rule that matches every
+    request is left unchanged.
     """
     wildcards = {
         key: set(map(_namespace_of, host.rules))

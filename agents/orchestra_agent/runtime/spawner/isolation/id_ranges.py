@@ -32,8 +32,8 @@ def reserve(pod: str, record: str) -> tuple[int, int]:
     range after a restart of this process. Raises: OSError.
     """
     recorded = _read(record).strip()
-    # A pod with a record tries its old range first. A restart releases all locks, so a new pod could take the
-    # range before the old pod gets it back. To make this unlikely, a new pod's first index depends on `pod`.
+    # A pod with a record tries its old range first. A restart of this process releases its locks, so a new
+    # pod could take that range first. To make this unlikely, a new pod starts at an index derived from `pod`.
     start = (int(recorded) - FIRST) // SIZE if recorded.isdigit() else int.from_bytes(pod.encode(), "big")
     taken = taken_ranges(
         b"\n".join(map(_read, _ACCOUNT_FILES)), b"\n".join(map(_read, _SUBORDINATE_ID_FILES))
@@ -52,15 +52,16 @@ def reserve(pod: str, record: str) -> tuple[int, int]:
         raise
 
 
-def taken_ranges(accounts: bytes, delegated: bytes) -> set[int]:
+def taken_ranges(accounts: bytes, subordinate_ids: bytes) -> set[int]:
     """Returns the indexes of the ranges that contain an id that the node uses.
 
-    `accounts` has the lines of passwd(5) and group(5), and `delegated` those of subuid(5) and subgid(5).
+    `accounts` has the lines of passwd(5) and group(5), and `subordinate_ids` those of subuid(5) and
+    subgid(5).
     """
     # Each span is (first id, number of ids). The lines are NAME:PASSWORD:UID:GID:... in passwd,
     # NAME:PASSWORD:GID:MEMBERS in group, and NAME:FIRST:COUNT in subuid and subgid.
     spans = [(each, 1) for line in accounts.splitlines() for each in _numbers(line.split(b":")[2:4])]
-    for line in delegated.splitlines():
+    for line in subordinate_ids.splitlines():
         numbers = list(_numbers(line.split(b":")[1:3]))
         if len(numbers) == 2:
             spans.append((numbers[0], numbers[1]))

@@ -1,4 +1,4 @@
-"""Linux system calls that Python's standard library lacks, through ctypes. They raise OSError on failure.
+"""Linux system calls that Python's standard library lacks, through ctypes. Most raise OSError on failure.
 
 Some are missing only in certain Pythons: os.unshare and os.setns before 3.12, and memfd_create and the pidfd
 calls in builds for old Linux systems, such as those of the conda package manager.
@@ -85,7 +85,7 @@ _libc.sethostname.argtypes = (ctypes.c_char_p, ctypes.c_size_t)
 _libc.capget.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
 _libc.capset.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
 
-# The buffer that capget(2) fills. It is created once, because the first creation of such a buffer is slow.
+# The buffer that capget(2) fills. It is created at import time, to keep that work out of a container's start.
 _capabilities = ctypes.create_string_buffer(24)
 
 
@@ -141,9 +141,9 @@ def unshare(flags: int) -> None:
     _check(_libc.unshare(flags), "unshare")
 
 
-def setns(fd: int, kind: int) -> None:
-    """Enters the namespace behind an open /proc/<pid>/ns file."""
-    _check(_libc.setns(fd, kind), "setns")
+def setns(fd: int, namespace_type: int) -> None:
+    """Enters the namespace behind an open /proc/<pid>/ns file. The type is a CLONE_NEW* constant."""
+    _check(_libc.setns(fd, namespace_type), "setns")
 
 
 def mount(source: str, target: str, filesystem: str = "", flags: int = 0, data: str = "") -> None:
@@ -281,6 +281,7 @@ def change_mount(mount_point: str, *, add: int = 0, clear: int = 0) -> None:
 
 def _set_attributes(mount_point: str, add: int, clear: int, flags: int) -> bool:
     """Calls mount_setattr(2), and returns whether it has succeeded. `flags` is 0 or _AT_RECURSIVE."""
+    # The four MS_* flags of `change_mount` have the same values as this call's MOUNT_ATTR_* flags.
     attributes = struct.pack("QQQQ", add, clear, 0, 0)
     path = ctypes.c_char_p(os.fsencode(mount_point))
     arguments = ctypes.c_long(_AT_FDCWD), path, flags, attributes, ctypes.c_size_t(32)
@@ -330,11 +331,8 @@ def filter_system_calls(program: bytes) -> None:
     _check(_libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, _address(head), 0, 0), "seccomp")
 
 
-def filter_devices(group: int, program: bytes) -> None:
-    """Attaches a BPF program of the type CGROUP_DEVICE to a cgroup. Programs attached earlier stay in force.
-
-    `group` is a file descriptor of the cgroup's directory.
-    """
+def filter_devices(cgroup_fd: int, program: bytes) -> None:
+    """Attaches a BPF program of the type CGROUP_DEVICE to a cgroup. Earlier programs stay in force."""
     # Each bpf(2) command takes its own member of union bpf_attr. BPF_PROG_LOAD requires a licence string, and
     # accepts an empty one.
     licence = b"\0"
@@ -343,7 +341,7 @@ def filter_devices(group: int, program: bytes) -> None:
     )
     fd = _bpf(_BPF_PROG_LOAD, load)
     try:
-        _bpf(_BPF_PROG_ATTACH, struct.pack("=IIII", group, fd, _BPF_CGROUP_DEVICE, _BPF_F_ALLOW_MULTI))
+        _bpf(_BPF_PROG_ATTACH, struct.pack("=IIII", cgroup_fd, fd, _BPF_CGROUP_DEVICE, _BPF_F_ALLOW_MULTI))
     finally:
         os.close(fd)
 

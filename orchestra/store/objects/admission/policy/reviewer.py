@@ -1,7 +1,8 @@
 """The two steps of a write that involve CEL: enforcing admission policies, and compiling new expressions.
 
-`ObjectStore` runs both. They import the CEL modules in a thread when they are first needed, so that a cluster
-without expressions never loads them.
+`ObjectStore` runs both. A `Reviewer` is an admission step that objects in the cluster configure, and a
+`Plugin` is a built-in one. Both steps import the CEL modules in a thread when they first need them, so that a
+cluster that does not use CEL never loads them.
 
 `Attributes` describes one request, as in Kubernetes' admission. Its `snapshot` is a cached copy of the
 cluster's webhook configurations, admission policies and bindings. `snapshot.memoized(bound_policies)` returns
