@@ -69,7 +69,8 @@ def _sort_key(value: Any) -> tuple[int, Any]:
     if isinstance(value, bool):
         return 1, int(value)
     if isinstance(value, int | float):
-        return 1, value
+        # The same scale as for quantities, since a field may hold either.
+        return 1, value * 10**9
     if isinstance(value, str):
         amount = _quantity(value)
         if amount is not None:
