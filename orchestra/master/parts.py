@@ -1,9 +1,9 @@
 """Holds the components of one process of a master, after `run.assemble` has created them.
 
-A master is a control plane server, and is one process by default. It can also split into a parent process,
-which has the store, and child processes for the control plane and the API (see `processes/`). Each of them
-has its own `MasterParts`. The control plane here means the components, such as the controllers, that run only
-on the master that is elected as the leader.
+A master is a server like a Kubernetes control plane node, and is one process by default. In this file,
+"control plane" means only the components that run on the elected leader among the masters, such as the
+controllers. A master can also split into a parent process, which has the store, and child processes for the
+control plane and the API (see `processes/`). Each process has its own `MasterParts`.
 """
 
 import asyncio
@@ -64,7 +64,7 @@ class MasterParts:
         # return True.
         self.consume_planned_stop: Callable[[], bool] = lambda: False
         # Returns this process's actors that run under other supervisors. Only a parent process has any: they
-        # run the child processes and, while this master leads, the health checks and the backups.
+        # run the child processes and, while this master leads, the store's tasks, such as scheduled backups.
         self.extra_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()
         # In a child process, this returns the status of the parent process's actors.
         self.parent_actors: Callable[[], Sequence[ActorStatus]] = lambda: ()

@@ -113,8 +113,8 @@ class WorkerContext:
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
     # The node's image store. With None, no images are pulled.
     images: Images | None = None
-    # The path in /proc by which nsenter can enter the runtime's mount namespace. It is "" if the runtime has
-    # no mount namespace of its own.
+    # The path in /proc by which nsenter can enter the mount namespace of the process that starts containers.
+    # It is "" if that process has no mount namespace of its own.
     mount_namespace: str = ""
     # The PersistentVolumes that the node's pods use.
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
@@ -127,7 +127,7 @@ class WorkerContext:
 
     @property
     def why_no_images(self) -> str:
-        """Why containers here run on the node's files instead of their images, or "" if they use images."""
+        """Why containers here run from the node's file system instead of an image; "" if they use images."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
         # Without Linux namespaces, a node cannot run container images. The message says that it runs only

@@ -73,7 +73,8 @@ CODES: Final[Mapping[type[ApiError], Code]] = {
 }
 
 _BY_REASON: Final = {cls.reason: cls for cls in API_ERRORS}
-# The error class for a status without Orchestra's details, such as one that gRPC itself has produced.
+# The error class for a status without Orchestra's details, such as one that gRPC itself has produced. Invalid
+# and BadRequest share a code, which maps to BadRequest here.
 _BY_CODE: Final[Mapping[Code, type[ApiError]]] = {
     code: cls for cls, code in CODES.items() if cls is not Invalid
 }
@@ -161,7 +162,7 @@ def from_call_error(error: CallError, target: str = "") -> ApiError:
 
 
 def is_from_orchestra(error: CallError) -> bool:
-    """Whether an Orchestra server sent the error, so the call has reached it."""
+    """Whether the error has status details, and so came from an Orchestra server, not from gRPC itself."""
     return _details_of(error) is not None
 
 
@@ -233,7 +234,7 @@ def _without_details(error: CallError, target: str) -> ApiError:
     # `error.sent` is true if the request may have reached the server. `error.cause` is a short text for users
     # that says why the call failed.
     if code is Code.UNAVAILABLE and not error.sent:
-        # This is `text` plus a hint on how to fix the failure, or "" if the failure is not about TLS.
+        # `advice` returns `text` plus a hint on how to fix it, or "" if the failure is not about TLS.
         tls_explanation = causes.advice(text)
         if tls_explanation:
             return Unavailable(f"cannot connect to the master{where}: {tls_explanation}")

@@ -76,7 +76,7 @@ def read(descriptor: int) -> bytes:
     data = b""
     while _call("ReadConsoleW", descriptor, units, _READ_UNITS, ctypes.byref(count), None) and count.value:
         data += units.raw[: 2 * count.value]
-        # After the first half of a surrogate pair, read again to get the second half.
+        # After the first half of a surrogate pair, read the second. `data[-1]` is the last unit's high byte.
         ends_with_high_surrogate = 0xD8 <= data[-1] <= 0xDB
         if not ends_with_high_surrogate:
             break

@@ -46,7 +46,7 @@ class DefinedKind(CustomKind):
                 subresources=["status"] if version.subresources.HasField("status") else [],
             )
         )
-        # The JSONSchemaProps against which this version's objects are validated without a server.
+        # The schema against which the CLI validates this version's objects in a client-side dry run.
         self.props = version.schema.openAPIV3Schema
 
 

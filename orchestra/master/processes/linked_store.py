@@ -156,8 +156,8 @@ class LinkedStore:
 class LinkedWatch:
     """A Watch of a LinkedStore.
 
-    At most one batch is buffered. Events for a slow consumer are not queued: the parent reads them later
-    from the store's past revisions.
+    At most one batch is buffered here, so events do not pile up in the child while the consumer is slow.
+    The parent reads the later events, when they are needed, from the store's history.
     """
 
     def __init__(

@@ -33,7 +33,7 @@ def _add_excerpt_type(message: Any, paths: Collection[Path], file: FileDescripto
         elif field.message_type is not None and all(subpaths):
             new_field.type_name = _add_excerpt_type(field.message_type, subpaths, file)
         elif field.message_type is not None:
-            # The whole sub-message is wanted, so its bytes need not be parsed.
+            # One of the paths ends here, so the whole sub-message is wanted, and need not be parsed.
             new_field.type = FieldDescriptorProto.TYPE_BYTES
     return name
 

@@ -12,8 +12,8 @@ def merge_patch(target: Any, patch: Any, *, prunes_lists: bool = False) -> Any:
     """Returns the target with the patch's fields set, and without the fields that are null in the patch.
 
     prunes_lists: also drop the null fields of objects inside the patch's lists, as kube-apiserver does. The
-        patch `{"a": [{"b": null}]}` then sets `a` to `[{}]`. There is one exception: a list that replaces an
-        object keeps its null fields.
+        patch `{"a": [{"b": null}]}` then sets `a` to `[{}]`. But if the target's `a` is an object, the
+        patch's list is copied unchanged.
     Raises: BadRequest for a patch that is too large or nested too deeply.
     """
     check_size(patch)

@@ -21,8 +21,8 @@ APIService = apiregistration.APIService
 class ApiServiceStrategy(Strategy[APIService]):
     """The strategy for APIServices."""
 
-    # Both rules hold only for the Kubernetes REST API, not for Orchestra's own gRPC API: an update must have
-    # a resourceVersion, and a write to the status subresource cannot change any field of the metadata.
+    # An update must have a resourceVersion, and a write to the status subresource cannot change the metadata.
+    # The Kubernetes REST API enforces these two rules. Orchestra's own gRPC API does not.
     update_requires_resource_version = True
     metadata_writable_via_status = ()
     # The generic check of metadata.name only requires a valid URL path segment. `validate` below requires

@@ -1,7 +1,7 @@
 """Parses YAML configuration files, such as a daemon's flags or the credentials for image registries.
 
-These files may contain secrets, so no error message quotes their text. Unlike in a manifest, an unquoted
-scalar stays a string, and the caller converts it to the setting's type. So a password may consist of digits.
+These files may contain secrets, so no error message quotes their text. An unquoted number, boolean or date
+stays a string, and the caller converts it to the setting's type. So the password `0123` is read as written.
 All errors are raised as `Unreadable`, which has a line number and a message.
 """
 

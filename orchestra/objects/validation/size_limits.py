@@ -31,6 +31,7 @@ _REFERENCES: Final = SizeLimit(4_000, "volumes, projections, sources of variable
 _TOLERATIONS: Final = SizeLimit(500, "tolerations")
 _AMOUNTS: Final = SizeLimit(2_000, "amounts of resources")
 _CONTAINERS: Final = SizeLimit(1_000, "containers")
+# A ResourceQuota's status lists each resource of its spec twice, in `hard` and in `used`.
 _QUOTA_STATUS: Final = SizeLimit(2 * _AMOUNTS.most, "amounts of resources in its status")
 _ROLE_SELECTORS: Final = SizeLimit(500, "selectors of roles")
 _TAINTS: Final = SizeLimit(300, "taints")
@@ -91,7 +92,7 @@ _SKIPPED: Final = ("NetworkPolicyPeer", "JSONSchemaProps")
 
 
 def exceeded_size(new: ApiObject, old: ApiObject | None) -> SizeLimit | None:
-    """Returns a limit that `new` exceeds, or None. An excess is allowed if `old` had as many such items."""
+    """Returns a limit that `new` exceeds, or None. A limit is ignored if `old` had at least as many items."""
     exceeded = {limit: count for limit, count in _sizes(new).items() if count > limit.most}
     old_sizes = _sizes(old) if exceeded and old is not None else Counter()
     return next((limit for limit, count in exceeded.items() if count > old_sizes[limit]), None)

@@ -44,8 +44,8 @@ __all__ = [
 CACHE_BYTES = 2 << 20
 # The overhead of a cache entry in addition to its encoded size: dict entry, key tuple and message object.
 _ENTRY_BYTES = 400
-# CustomResourceDefinitions are not cached. They are large and seldom read twice, and every revision of a
-# deleted one would stay in memory.
+# CustomResourceDefinitions are not cached. They are large and seldom read twice, and even after a deletion
+# their revisions would stay in memory until other objects evict them.
 _UNCACHED_PREFIX = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
 
 # `metadata` is field 1 of every kind and `resourceVersion` field 6 of it, both length-delimited.

@@ -1,6 +1,6 @@
 """Wraps the key-value store for the code that stores API objects, with deadlines, API errors and guards.
 
-The store has etcd's data model: revisions, ranges, transactions and leases (which are no Lease objects).
+The store has etcd's data model: revisions, ranges, transactions, and leases that make keys expire.
 
 A guard is a comparison that `GuardedStore` adds to every write. The controllers run on one elected master
 (control plane server), the leader. They write with guards that hold only while their master is the leader, so
@@ -198,6 +198,7 @@ class GuardedStore:
         try:
             return not compare or (await self.commit(compare, ops=())).succeeded
         except Unavailable as error:
+            # The transaction has no writes, so the client can safely retry.
             error.not_done = True
             raise
 

@@ -12,8 +12,8 @@ The fields are copied one to one, and `model.py` explains each of them. These ar
 - `hint_index` and `hint_term` tell the leader where to try next after a refused AppendRequest.
 - `round` is a counter that followers echo from heartbeats. For a linearizable read the leader increments it.
   Once a majority has echoed the new value, the leader knows that it still led when the read began.
-- `HeartbeatResponse.received` is the index of the follower's last entry that matches the leader's log. It is
-  set only while that entry is not on disk yet, so that a slow disk does not hold up the next entries.
+- `HeartbeatResponse.received` is the index of the follower's last entry that matches the leader's log, or 0
+  once that entry is on disk. It lets the leader send more entries without waiting for the follower's disk.
 - `SnapshotResponse.received` is the number of the snapshot's chunks that the follower has written to disk.
 - `SnapshotResponse.refused` means that the follower has discarded the chunks, because its disk is full.
 - `stalled` means that the follower's disk is full or hangs.

@@ -1,9 +1,9 @@
 """Reserves a node agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
 
-On some nodes, pods have no IP addresses of their own, and share the node's network. There, the agent's proxy
-serves Services at addresses in this block. Several agents may run on one machine, so each reserves its block
-by binding an abstract Unix socket, which the kernel releases when the process ends. LOOPBACK_BLOCKS is the
-range of the possible numbers.
+Orchestra can run a node without a pod network. All its pods then use the machine's network, as with
+hostNetwork, and the agent's proxy serves Services at addresses in this block. Several agents may run on one
+machine, so each reserves its block by binding an abstract Unix socket, which the kernel releases when the
+process ends. LOOPBACK_BLOCKS is the range of the possible numbers.
 
 A program cannot bind 0.0.0.0:PORT while a proxy listens on 127.x.y.z:PORT. So before a pod with a fixed port
 (such as a hostPort) starts, its agent connects to the Unix sockets of all agents on the machine, including
@@ -11,7 +11,8 @@ its own, and sends "PORT PROTOCOL HOST", which are the fields of a `ProxyPort`. 
 proxy's listeners with that port and protocol, and then closes the connection.
 
 HOST is the hostIP of the container's port, or else the node's IP address. The receiving agent tries to bind
-HOST:PORT periodically. Once that fails with EADDRINUSE, the pod has the port, and the proxy may listen again.
+HOST:PORT periodically. Once that fails with EADDRINUSE, the pod has the port. The proxy then listens again,
+unless the pod has bound 0.0.0.0, which includes the proxy's addresses.
 """
 
 import asyncio
@@ -30,7 +31,7 @@ from orchestra_agent.network.services.endpoints import ProxyPort
 log = get_logger("agent.proxy")
 
 _TIMEOUT_S: Final = 2.0
-_REQUEST_BYTES: Final = 128
+_RECV_BYTES: Final = 128
 
 
 class LoopbackBlock:
@@ -69,7 +70,7 @@ class LoopbackBlock:
                     continue
                 try:
                     async with asyncio.timeout(_TIMEOUT_S):
-                        port, protocol, host = (await loop.sock_recv(peer, _REQUEST_BYTES)).decode().split()
+                        port, protocol, host = (await loop.sock_recv(peer, _RECV_BYTES)).decode().split()
                     proxy_port = ProxyPort(int(port), protocol, str(ip_address(host)))
                 except (OSError, ValueError) as error:
                     log.warning("cannot read which port another agent needs", why=error)

@@ -5,8 +5,8 @@ connects there only while the backend has no endpoint, after it has applied the 
 The agent holds that connection without reading from it, and asks the control plane to scale the workload up.
 
 Once a pod listens, the agent releases the request: it splices the connection to a HAProxy frontend that
-serves only released requests, and sends each to a pod. So the agent needs no HTTP and no TLS, and pods see
-the proxy's usual source address.
+serves only released requests, and sends each to a pod. So the agent needs no HTTP and no TLS, and a released
+request reaches the pod from HAProxy's IP address, like any other request.
 
 Each Service port has a `ConnectionGate`, which goes through three states:
 
@@ -16,9 +16,9 @@ Each Service port has a `ConnectionGate`, which goes through three states:
 
 The gates share one `HeldConnections`, which requests the scaling up and holds at most HELD_MAX connections.
 
-HAProxy runs in a pod, and shares a folder with the agent. The backup sockets are in its subfolder HELD. A
-*key* identifies a HAProxy backend for released requests, and is also the file name of the backup socket whose
-requests go to that backend. RELEASED is the file name of the socket of the frontend for released requests.
+HAProxy runs in a pod, and shares a folder with the agent. The backup sockets are in its subfolder HELD. Each
+socket's file name is a *key*, which identifies the HAProxy backend that gets the socket's requests after
+their release. RELEASED is the file name of the socket of the frontend for released requests.
 
 `short_path` yields a path that fits the length limit of Unix sockets. A `ProxySide` is the asyncio protocol
 for one of two spliced connections, and `join` makes it forward its data to the other.
@@ -77,6 +77,7 @@ class RequestHolder:
         self._sockets_made_for: tuple[Mapping[HostKey, routes.Host], frozenset[ServicePort]] = {}, frozenset()
         # The device and inode of the sockets' folder, which changes when the proxy's pod is replaced.
         self._folder_identity = (0, 0)
+        # The held requests, and the released ones whose connections are still open.
         self.requests: set[_HeldRequest] = set()
 
     def prepare(
@@ -115,7 +116,7 @@ class RequestHolder:
     async def listen(self, desired: DesiredConfig) -> None:
         """Creates the sockets that the configuration needs, and removes the others. Raises: OSError."""
         folder = self._folder / HELD
-        # HAProxy can enter the folder through its group, but cannot change it.
+        # The folder's group, to which HAProxy belongs, can enter the folder but cannot change it.
         folder.mkdir(mode=0o750, exist_ok=True)
         status = folder.stat()
         if (status.st_dev, status.st_ino) != self._folder_identity:
@@ -187,7 +188,7 @@ class _HeldRequest:
         self._gate = gate
         self.accepted_side = _AcceptedSide(self)
         self._release_side = ProxySide(connection=self)
-        # `ProxySide` stores itself here when it receives data. This class never reads it.
+        # Unused here, but `ProxySide` assigns to this attribute of its `connection`.
         self.sender: ProxySide | None = None
         self._task: asyncio.Task[None] | None = None
 

@@ -98,7 +98,7 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class AwaitDrain:
-    """A notice that a deleted pod now waits for its traffic to stop. The worker ignores it.
+    """A notice that a deleted pod now waits for its traffic to stop. It needs no action; tests check for it.
 
     The wait ends when the master (the control plane) confirms that no node routes connections to the pod any
     more, or when a timer expires. The state machine then emits the instructions that stop the containers.
@@ -113,7 +113,7 @@ class RecordEvent:
     type: str
     reason: str
     message: str
-    # The container's name, or "" for an Event about the whole object.
+    # The container's name, or "" if the Event is not about a single container.
     container: str
     # How many times it has happened. Repeats are reported as one Event with a count.
     times: int = 1

@@ -78,7 +78,7 @@ class PodTokens:
         # The token's folder as the spawner sees it, and as the agent does.
         self._folder_in_spawner = directory.service_account_folder(pod, in_memory=bool(spawner_root))
         self._path = f"{spawner_root}{self._folder_in_spawner}"
-        # Without a tmpfs the folder is on the node's disk, where the node's other users must not read it.
+        # The folder's mode. Without a tmpfs it is on the node's disk, where other users must not read it.
         self._mode = 0o755 if spawner_root else 0o700
         # Whether the files get exactly the kubelet's modes and layout. That requires a tmpfs, and a container
         # with an image. (In Orchestra, a container without an image runs a program installed on the node.)
@@ -126,7 +126,8 @@ class PodTokens:
                 self.first_attempt_done.set()
             if is_first and list(projected_tokens(self._pod)):
                 self._changed()
-            # The sleep is capped, because the event loop's clock stops while the machine is suspended.
+            # The event loop's clock stops while the machine is suspended, but tokens keep ageing. The sleep
+            # is capped so that an overdue renewal is noticed soon after the machine resumes.
             left_s = (self._due_ns - boot_time_ns()) / NS_PER_SECOND if self._due_ns else TOKEN_SECONDS_MIN
             await asyncio.sleep(min(left_s, TOKEN_SECONDS_MIN / 2))
 
@@ -236,8 +237,8 @@ class PodTokens:
         }
         folder = Path(self._path)
         token_path = Path(self._path, service_account_files.TOKEN)
-        # In the kubelet's layout the token is a symlink. If it is a plain file, the pod was started by the
-        # earlier release, Orchestra 0.4.0, and keeps that layout.
+        # The kubelet's layout makes each file a symlink into `..data`. If the token is a plain file, the pod
+        # has been running since before an upgrade from Orchestra 0.4.0, and keeps its plain files.
         if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
             files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
             # As under the kubelet, `token_file` restricts the token to the pod's runAsUser or fsGroup. Only

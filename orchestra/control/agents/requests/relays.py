@@ -20,12 +20,12 @@ from orchestra.pb import streams_v1_pb2 as streams
 DIAL_SECONDS: Final = 5.0
 # The limit of open relays for users.
 RELAYS_MAX: Final = 1024
-# The separate limit for relays through which a master reaches webhooks and aggregated API servers in pods.
+# The separate limit for relays through which a master itself calls webhooks and aggregated APIs in pods.
 MASTERS_RELAYS_MAX: Final = 4096
-# The first byte of an agent's last message: the protobuf tag of its field `end`. That field has the same
-# number in both message types that agents send, StreamOutput and LogChunk. The 2 is the wire type of a
-# sub-message.
-_END: Final = bytes([streams.StreamOutput.END_FIELD_NUMBER << 3 | 2])
+# The first byte of an agent's last message: the protobuf tag of its field `end` (2 is the wire type of a
+# sub-message). Agents send StreamOutput or LogChunk messages. `end` has the same field number in both, so the
+# last message of either type can be parsed as a StreamOutput.
+_END_TAG: Final = bytes([streams.StreamOutput.END_FIELD_NUMBER << 3 | 2])
 
 
 class StreamRelay:
@@ -63,7 +63,7 @@ class StreamRelay:
             ) from None
         try:
             async for message in outputs:
-                if message.startswith(_END):
+                if message.startswith(_END_TAG):
                     error = streams.StreamOutput.FromString(message).end.error
                     if error:
                         raise BadRequest(error)
@@ -86,7 +86,7 @@ class StreamRelay:
                 async for message in self._inputs:
                     yield message
             except CallError:
-                # The API client's gRPC call has ended. Telling the agent to stop is left to the caller.
+                # The API client's gRPC call has ended. The handler of that call tells the agent to stop.
                 pass
         await asyncio.Event().wait()
 

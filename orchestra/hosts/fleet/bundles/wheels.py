@@ -47,7 +47,7 @@ _EXCLUDED: Final = re.compile(
 )
 # These libraries are needed only to evaluate CEL expressions. Their wheels need glibc 2.27, which an
 # environment marker cannot express.
-_ONLY_WITH_GLIBC: Final = frozenset({"cel-expr-python", "google-re2"})
+_NEED_RECENT_GLIBC: Final = frozenset({"cel-expr-python", "google-re2"})
 
 
 async def pack_libraries(
@@ -110,9 +110,9 @@ def _applicable(
     requirements: Iterable[str], platform: HostPlatform, extra: str = ""
 ) -> Iterator[Requirement]:
     """Yields the requirements whose environment marker holds on the host, with the marker removed."""
-    has_glibc = platform.libc == "glibc" and platform.libc_version >= (2, 27)
+    has_recent_glibc = platform.libc == "glibc" and platform.libc_version >= (2, 27)
     for each in map(Requirement, requirements):
-        if each.name in _ONLY_WITH_GLIBC and not has_glibc:
+        if each.name in _NEED_RECENT_GLIBC and not has_recent_glibc:
             continue
         if each.marker is None or each.marker.evaluate({**platform.markers(), "extra": extra}):
             each.marker = None
@@ -196,7 +196,7 @@ async def _download(requirements: Sequence[str], platform: HostPlatform, workspa
     folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
     # `run_pip` returns "" on success, or else the end of pip's output. `markers` makes pip evaluate
-    # environment markers as on the host. Without pip, it raises the error "{needed_by} needs pip".
+    # environment markers as on the host. `needed_by` appears in the error that is raised if pip is missing.
     needed_by = f"a bundle for {platform}"
     if failure := await run_pip("download", *arguments, needed_by=needed_by, markers=platform.markers()):
         raise OrchestraError(_explain_failure(failure, platform))

@@ -74,7 +74,9 @@ class CredentialCache:
     """The cache. It reads this master's own copy of the store, so authentication works without a quorum.
 
     `members` returns the names of the masters that replicate the store with Raft. The result is empty if the
-    cluster uses an external etcd as its store instead. `keys` has this master's name, its key pair, and its
+    cluster uses an external etcd as its store instead.
+
+    `keys` is about cryptographic keys, not store keys. It has this master's name, its key pair, and its
     copies of the Trust record and the keyring, and saves them in a local "key file" at `keys.path`.
     `keys.adopt` takes a Trust record, and updates these copies if that record is newer.
     """
@@ -119,6 +121,7 @@ class CredentialCache:
         self.by_key.clear()
         self.by_node.clear()
         self._apply(result.kvs, result.revision)
+        # Credentials may have been removed while no watch was running.
         self.on_removal()
 
     async def follow(self) -> None:
@@ -310,8 +313,8 @@ class CredentialCache:
     async def bump_revision(self) -> None:
         """Makes a dummy write, which advances the store's revision. Raises: ApiError.
 
-        Callers use it to purge old, unencrypted data after encryption at rest is turned on. They compact the
-        store or take a new Raft snapshot, and each of these needs a write that is newer than that data.
+        It helps to purge old, unencrypted data after encryption at rest is turned on. A compaction discards
+        only the history before a revision, and Raft takes a new snapshot only if its log has grown.
         """
         await self._wait_for_revision(
             (await self._store.commit((), [Put(store_layout.CHANGES, b"")])).revision
@@ -373,7 +376,7 @@ class CredentialCache:
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
                 # `stage_max` is normally SECURE. It is OPEN if one of this master's ports cannot switch to
-                # TLS, so that the master reports no progress and `orchestra cluster secure` does not proceed.
+                # TLS. The master then reports the stage OPEN, so `orchestra cluster secure` does not proceed.
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted

@@ -103,8 +103,8 @@ class Write:
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
-        # Increments the version counter in the volume's annotations. Nodes save the PersistentVolume on disk,
-        # so after the cluster is restored from a backup, the counter shows whether a node has a newer one.
+        # Increments the version counter in the volume's annotations. Nodes save a copy of this object. After
+        # the cluster is restored from a backup, the counter shows whether a node's copy is newer.
         advance(volume, new_data=self.new_data)
 
 
@@ -142,8 +142,8 @@ class ColocationGroup:
     """The pods and volumes that must share a node with a volume, because one pod may mount several claims."""
 
     pods: Sequence[core.Pod]
-    # The group's other volumes that Orchestra has provisioned. This includes the volumes whose records have
-    # the id of the same move task, because the pods that share them may have been deleted for the move.
+    # The group's other volumes that Orchestra has provisioned. During a move, the pods that link the volumes
+    # may have been deleted. So this also includes all volumes whose records have the id of that move task.
     others: Sequence["VolumeObserved"] = ()
     # The volumes of these pods that a user has created. They cannot be moved.
     user_volumes: Sequence[storage.PersistentVolume] = ()
@@ -165,8 +165,8 @@ class VolumeObserved:
     now_ns: int
     # The wall clock, in seconds since the epoch.
     wall_seconds: int
-    # The fencing timeout, which involves no Lease object. An agent that has been disconnected for this long
-    # kills its pods that are annotated orchestra.dev/at-most-one: "true", so that they can be replaced.
+    # The fencing timeout: how long an agent may keep running pods annotated orchestra.dev/at-most-one: "true"
+    # without contact to a master. It then stops them, so that they can be replaced. No Lease object is used.
     lease_ns: int
     # The consecutive failures, by job.
     failures: Mapping[str, ConsecutiveFailures] = field(default_factory=dict)
@@ -255,7 +255,7 @@ class VolumeObserved:
     def copy_commands(self, sender: str, source: str, receiver: str, target: str) -> Commands:
         """Builds the commands that copy the folder `source` on `sender` to the folder `target` on `receiver`.
 
-        If `target` is "", the receiver keeps the files only as a basis for the next copy, which sends less.
+        If `target` is "", the receiver keeps the files as a draft, so that the next copy sends only changes.
         """
         if sender == receiver:
             return self.command(sender, CopyCommand.COPY, source=source, target=target)
