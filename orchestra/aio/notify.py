@@ -13,8 +13,7 @@ from orchestra.base.log import get_logger
 
 log = get_logger("service")
 
-# How many keep-alive messages are sent in each watchdog period.
-_FEEDS_PER_PERIOD = 4
+_KEEP_ALIVES_PER_WATCHDOG_PERIOD = 4
 # Sending may block, because the service manager's queue may be full during a boot.
 _SEND_TIMEOUT_SECONDS = 1.0
 # The time that the process needs to exit, which `extend_stop_timeout` adds to the requested time.
@@ -44,7 +43,7 @@ def attach(loop: asyncio.AbstractEventLoop) -> None:
     if address and period_us.isdecimal() and int(period_us) and pid in ("", str(os.getpid())):
         # An expired watchdog sends SIGABRT, and faulthandler then logs the stack of each thread.
         faulthandler.enable()
-        _feed_watchdog(loop, int(period_us) / 1e6 / _FEEDS_PER_PERIOD)
+        _feed_watchdog(loop, int(period_us) / 1e6 / _KEEP_ALIVES_PER_WATCHDOG_PERIOD)
 
 
 def report_ready(status: str) -> None:

@@ -22,7 +22,7 @@ async def stop_leftovers(data_dir: Path) -> int:
     Returns how many processes it killed. Raises: OrchestraError.
     """
     # Orchestra can copy a PersistentVolume that is in use, and pauses its containers meanwhile with the
-    # cgroup freezer. LOCK_FILE lists the paused cgroups. Resume them, in case the agent died during a copy.
+    # cgroup freezer. Resume them if the agent died during a copy. Their cgroups are recorded in LOCK_FILE.
     thaw_abandoned(data_dir / LOCK_FILE)
     # Connect to the spawner if it still runs, and ask it to end all containers and then itself.
     connection = await LocalRuntime.connect(data_dir)
@@ -39,7 +39,7 @@ def remove_network(data_dir: Path) -> None:
     files = SpawnerFiles(data_dir)
     try:
         # The names of the interfaces and nftables tables derive from the "tag", a random number that the
-        # agent chose at its first start. It is stored in two files, in case one gets damaged.
+        # agent chose at its first start. It is stored twice among the spawner's files, in case of damage.
         if files.tag.exists() or files.tag_copy.exists():
             devices.remove(KernelNames(files.node_tag()))
     except OSError as error:

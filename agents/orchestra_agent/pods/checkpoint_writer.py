@@ -22,7 +22,7 @@ class CheckpointWriter:
     def add_exit(self, container: str) -> None:
         """Notes that the next checkpoint includes the exit of `container`.
 
-        `container` is `<pod uid>/<container name>/<run>`, where the run counts the container's starts.
+        `container` is `<pod uid>/<container name>/<number>`. The number grows with each restart.
         """
         self._exited.append(container)
 

@@ -31,7 +31,7 @@ _FEW_VALUES: Final = 1000
 # The messages of a stream are counted on the event loop, so they have a lower limit.
 _STREAMED_VALUES_MAX: Final = 10_000
 # The gRPC services whose streams have no limit. "Agents" receives large batches of statuses from the node
-# agents (Orchestra's kubelets). A call is authorized before its first message is read.
+# agents (Orchestra's kubelets). An unauthorized caller is refused before any of its messages is parsed.
 _UNLIMITED_STREAMS: Final = ("Agents",)
 
 

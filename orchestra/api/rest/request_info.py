@@ -15,8 +15,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import parse_duration_ns
 
 _PARAMETERS_MAX: Final = 10_000
-# A longer query is not cached.
-_CACHED_CHARS_MAX: Final = 512
+_CACHED_QUERY_CHARS_MAX: Final = 512
 _DURATION_CHARS_MAX: Final = 512
 # In /namespaces/NAME/X, these values of X are subresources of the Namespace, not resources within it.
 _NAMESPACE_SUBRESOURCES: Final = ("status", "finalize")
@@ -31,7 +30,7 @@ _VERBS: Final = {
 
 
 class Query:
-    """The query parameters of a request. It is immutable, so requests with the same query may share it."""
+    """The parsed query parameters of a request. Instances are cached and shared, so they are immutable."""
 
     __slots__ = ("_values", "raw")
 
@@ -109,7 +108,7 @@ class RequestTarget(NamedTuple):
 def parse_target(method: str, target: str) -> RequestTarget:
     """Parses an HTTP method and a request target (the path with its query). Raises: BadRequest."""
     path, _, raw_query = target.partition("?")
-    query = _cached_query(raw_query) if len(raw_query) <= _CACHED_CHARS_MAX else Query(raw_query)
+    query = _cached_query(raw_query) if len(raw_query) <= _CACHED_QUERY_CHARS_MAX else Query(raw_query)
     parts = path.split("/")
     # `index` advances through the segments of /api/VERSION/... or /apis/GROUP/VERSION/..., to the resource.
     root = parts[1] if len(parts) > 3 and not parts[0] else ""

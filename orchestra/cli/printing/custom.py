@@ -34,7 +34,7 @@ class CustomPrinter(Strategy[ParsedObject]):
     """Prints the objects of one version of a custom kind. It implements no defaulting or validation."""
 
     def __init__(self, kind: CustomKind, wide: bool) -> None:
-        # `Columns` adds a first column for the name, and one for the age if the list is empty.
+        # `Columns` adds a first column for the name. If there are no printer columns, it adds the age too.
         self._table = Columns(
             [
                 Column(type=each.type, name=each.name, jsonPath=each.json_path, priority=each.priority)
@@ -50,10 +50,10 @@ class CustomPrinter(Strategy[ParsedObject]):
     def table_row(self, obj: ParsedObject, now_ns: int) -> list[str]:
         kind = obj.custom_kind
         content = encoded_content(obj.content)
-        stored = custom.CustomObject(
+        server_form = custom.CustomObject(
             apiVersion=kind.api_version, kind=kind.kind, metadata=obj.metadata, content=content
         )
-        cells = self._table.cells(stored, now_ns)
+        cells = self._table.cells(server_form, now_ns)
         return [format_cell_value(cells[index]) for index in self._shown]
 
     def describe(self, out: "Description", obj: ParsedObject, related: Sequence[ApiObject]) -> None:

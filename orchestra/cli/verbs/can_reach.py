@@ -50,8 +50,8 @@ async def _can_reach(session: Session) -> int:
     )
     if targets and not outcomes:
         if any(each.entry for each in targets):
-            # "That node" is the one whose node port the client connects to. With externalTrafficPolicy Local,
-            # the port leads nowhere unless one of the Service's pods runs on that node.
+            # The client connects to a port of a node ("that node"). With externalTrafficPolicy Local, a node
+            # port leads nowhere unless one of the Service's pods runs on the same node.
             reader.note("The two have no IP family in common, or that node has no endpoint of its own.")
         else:
             reader.note("The two have no IP family in common.")

@@ -105,7 +105,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
     the cluster's secret keys, and is kept apart from the backup.
     """
     options = session.options
-    # `fleet add` has no such flag.
+    # `fleet add` also calls this function, but has no flag --restore.
     if not (location := getattr(options, "restore", "")):
         yield None
         return
@@ -114,7 +114,7 @@ async def backup_to_restore(session: Session) -> AsyncIterator[FleetRestore | No
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
-    # The location is a file, a folder of backups (the newest is used), or an S3 URL (which is downloaded).
+    # `location` is a file, a folder of backups (the newest is used), or an S3 URL (which is downloaded).
     # `file` is the path of the backup on this computer.
     async with local_backup(session, text=location) as file:
         await in_daemon_thread(partial(check_backup, file))

@@ -43,7 +43,7 @@ def member(document: Mapping[str, Any], key: str, kind: type[T]) -> T:
 
 
 def members(document: Mapping[str, Any], key: str, kind: type[T]) -> tuple[T, ...]:
-    """Returns the items of a member that is a list, after checking their type. Raises: FormatError."""
+    """Returns the items of the list at `key`, which must all have the type `kind`. Raises: FormatError."""
     values = member(document, key, list)
     if any(type(value) is not kind for value in values):
         raise FormatError(f"each item of {key!r} has to be {_TYPE_NAMES[kind]}")

@@ -69,7 +69,7 @@ class RegistryService:
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts the background work."""
-        supervisor.start("image-copies", self._follow)
+        supervisor.start("image-copies", self._replicate_pieces)
         supervisor.start("image-collector", self._clean_up)
 
     async def answer(self, request: HttpRequest) -> HttpResponse | None:
@@ -85,7 +85,7 @@ class RegistryService:
         self._is_closed = True
         await self.pieces.close()
 
-    async def _follow(self) -> None:
+    async def _replicate_pieces(self) -> None:
         """Watches the records, whose keys start with PREFIX, and fetches every missing piece.
 
         After a failure it checks all records again.

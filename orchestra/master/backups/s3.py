@@ -24,8 +24,9 @@ _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
 # The size of one part of a multipart upload, which is read into memory. S3 allows at most 10,000 parts.
 PART_BYTES = 16 << 20
 _PARTS_MAX = 10_000
-# The most pages in the listing of a folder, and the size limit of an XML response, such as one page.
+# The listing of a folder may have at most this many pages.
 _PAGES_MAX = 200
+# The size limit of an XML response, such as one page of a listing.
 _XML_BYTES_MAX = 8 << 20
 # The advice that is added to the message for each of S3's error codes.
 _REMEDIES = {
@@ -114,15 +115,15 @@ class Bucket:
 
     @contextlib.asynccontextmanager
     async def _request(
-        self, verb: str, method: str, name: str, body: bytes | None = None, **options: Any
+        self, action: str, method: str, name: str, body: bytes | None = None, **options: Any
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Sends a request for the object `name`, or for the bucket itself if that is "".
 
-        `verb` names the action in error messages. Raises: OrchestraError.
+        `action`, such as "read", is only for error messages. Raises: OrchestraError.
         """
         address = self._address
         path = f"{address.bucket}/{address.prefix}{name}" if name else address.bucket
-        failed = f"cannot {verb} {address}/{name} at {address.endpoint}"
+        failed = f"cannot {action} {address}/{name} at {address.endpoint}"
         if body is not None:
             # A bucket with Object Lock requires Content-MD5. The SHA-256 is for signing the request (SigV4).
             md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()

@@ -35,9 +35,9 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
     for member in members:
         name = member.name or member.id
         remedy = f"start it, or run `orchestra member remove {name}` if it is permanently gone"
-        # `active` is False if the member has not answered the leader lately. It is also False for any member,
-        # even the leader, that `orchestra doctor` has called directly without getting an answer. If it is
-        # unset, nothing is known: that is the case when `members` comes from a follower.
+        # `active` is False in two cases: the member has not answered the leader lately, or it has not
+        # answered a direct call from `orchestra doctor`. The second case can apply to the leader too. If
+        # `members` comes from a follower, which does not know who answers the leader, `active` may be unset.
         is_silent = member.HasField("active") and not member.active
         # Prefer a master's report about itself, since it knows the state of its disk best.
         self_report = next(

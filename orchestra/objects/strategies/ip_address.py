@@ -16,7 +16,7 @@ from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import networking
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `explain` and OpenAPI, by type name and then field name. The key "" describes the type itself.
 DOCS = {
     "IPAddress": {
         "": "Records that an address is in use, so that no other service gets it. Its name is the address.",

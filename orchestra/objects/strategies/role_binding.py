@@ -101,7 +101,7 @@ class RoleBindingStrategy(Strategy["RoleBindingLike"]):
         ]
 
     def describe(self, out: Description, obj: "RoleBindingLike", related: Sequence[ApiObject]) -> None:
-        """Writes the text of `orchestra describe` to `out`. A field with `level=1` is indented once."""
+        """Writes the text of `orchestra describe` to `out`, from `obj` alone. `level` is the indentation."""
         out.metadata(obj.metadata)
         out.line("Role:")
         out.field("Kind", obj.roleRef.kind, level=1)

@@ -5,9 +5,9 @@ the leader runs a lessor. It sleeps until a lease runs out, and then proposes th
 
 Deadlines exist only in the leader's memory. A new leader starts each lease's countdown from the
 `remaining_seconds` in the lease's replicated record. A "checkpoint" is a log entry that sets this field, so
-that a restart or failover does not extend a long lease by much. The leader writes checkpoints only after some
-lease has expired, and when it shuts down. It uses no timer for them, so that an idle store writes nothing.
-Renewing a checkpointed lease writes another checkpoint, with the full time to live.
+that a restart or failover does not extend a long lease by much. The leader lowers the field only after some
+lease has expired, and when it shuts down. It uses no timer for that, so that an idle store writes nothing.
+Renewing a lease whose field was lowered writes a checkpoint that restores the full time to live.
 """
 
 import asyncio
@@ -87,7 +87,7 @@ class Lessor:
             # A checkpoint has lowered the record's remaining time, or is about to. Restore the full time to
             # live, so that the next leader does not end the lease early.
             await self._propose(encode(LeaseCheckpoint(((lease, record.ttl_seconds),))))
-            # Earlier checkpoints are before this one in the log, or were dropped.
+            # No checkpoint that was proposed earlier can be applied after this one.
             self._checkpointing.discard(lease)
         return record.ttl_seconds
 
@@ -98,7 +98,8 @@ class Lessor:
     async def expire_due(self) -> int:
         """Proposes the expiry of every lease that has run out; returns their number.
 
-        Each lease that has keys gets its own log entry, and thus its own revision, as in etcd.
+        Each lease with attached keys gets its own log entry, so its keys are deleted in a revision of their
+        own, as in etcd.
 
         Raises: StoreUnavailable. The leases then stay due.
         """

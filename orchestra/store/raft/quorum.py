@@ -16,7 +16,7 @@ def reached_by_majority(configuration: Configuration, reached: Mapping[int, int]
     are log indexes.
 
     Before it serves a read, a leader confirms that it still leads, by sending numbered heartbeats that a
-    majority has to answer. In that case, each value is the highest number that the member has answered.
+    majority has to answer. For that check, each value is the number of the member's last answered heartbeat.
 
     Source: paper §5.3 (commit), §6 (joint consensus).
     """

@@ -35,8 +35,8 @@ def merged_status(
     for field in _KEPT_FIELDS:
         if not new.HasField(field) and old.HasField(field):
             setattr(new, field, getattr(old, field))
-    # A node is authorized to read the ResourceClaims that its pods' statuses name. So the next two fields
-    # always keep their stored values, even empty ones. Otherwise a node could name any claim, and read it.
+    # A node is authorized to read the ResourceClaims that its pods' statuses name. So the two fields that
+    # name claims keep their stored values, even empty ones. Otherwise a node could name any claim to read it.
     if new.resourceClaimStatuses or old.resourceClaimStatuses:
         del new.resourceClaimStatuses[:]
         new.resourceClaimStatuses.extend(old.resourceClaimStatuses)
@@ -128,6 +128,7 @@ def _merge_conditions(
             created_seconds if before is None else max(created_seconds, before.lastTransitionTime.seconds)
         )
         if not condition.HasField("lastTransitionTime") or condition.lastTransitionTime.seconds < earliest:
+            # `before` belongs to the stored pod, which must not be modified.
             if condition is before:
                 condition = merged[type_] = copy_of(before)
             condition.lastTransitionTime.CopyFrom(now)

@@ -37,8 +37,8 @@ def describe_certificate(checked: CheckedCertificate, issuer: str) -> CurrentCer
     authority_key_ids = (
         it.value.key_identifier for it in leaf.extensions if isinstance(it.value, x509.AuthorityKeyIdentifier)
     )
-    # The certificate's ID in RFC 9773, §4.1: the authority key identifier and the serial number. Each is
-    # normally at most 20 bytes long, so the cut at 64 only limits the ID of an abnormal certificate.
+    # The ID with which an ACME server is asked when to renew (RFC 9773, §4.1): the authority key identifier
+    # and the serial number. Each normally has at most 20 bytes, so only an abnormal one is cut at 64.
     renewal_id = f"{_base64((next(authority_key_ids, None) or b'')[:64])}.{_base64(serial[:64])}"
     return CurrentCertificate(
         checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, renewal_id
@@ -59,7 +59,7 @@ def is_managed(secret: core.Secret) -> bool:
 
 
 def secret_with_certificate(
-    key: tuple[str, str],
+    namespace_and_name: tuple[str, str],
     before: core.Secret | None,
     issuer: str,
     chain: bytes,
@@ -68,11 +68,13 @@ def secret_with_certificate(
 ) -> core.Secret:
     """Returns the Secret with a new certificate.
 
-    `key` is the Secret's namespace and name, and `before` is the existing Secret. `root` is the root CA's
-    certificate, for `ca.crt`. The Secret has no owner reference, so an Ingress that is deleted and created
-    again needs no new certificate.
+    `before` is the existing Secret. `root` is the root CA's certificate, for `ca.crt`. The Secret has no
+    owner reference, so an Ingress that is deleted and created again needs no new certificate.
     """
-    new = core.Secret(metadata=meta.ObjectMeta(namespace=key[0], name=key[1]), type="kubernetes.io/tls")
+    new = core.Secret(
+        metadata=meta.ObjectMeta(namespace=namespace_and_name[0], name=namespace_and_name[1]),
+        type="kubernetes.io/tls",
+    )
     secret = new if before is None else copy_of(before)
     secret.metadata.annotations.update(
         {ISSUER_ANNOTATION: issuer, HASH_ANNOTATION: hashlib.sha256(chain).hexdigest()}

@@ -2,9 +2,9 @@
 
 This is part of the diagnosis behind the dashboard, `orchestra why` and `orchestra doctor`. `monitor.py` and
 `insight/why` each create a `ServiceChecks` for one pass over the informer caches of the leader (the master
-that runs the controllers). It relies on the EndpointSlices, as the proxy and the nodes do, and looks at pods
-only to find the cause of a fault. The `SocketCache` has the ports on which pods listen. To "probe" a pod here
-means that its node's agent reports those ports, and is unrelated to Kubernetes' probes.
+that runs the controllers). The checks rely on the EndpointSlices, which decide where traffic goes, and look
+at pods only to find the cause of a fault. The `SocketCache` has the ports on which pods listen. To "probe" a
+pod here means that its node's agent reports those ports, and is unrelated to Kubernetes' probes.
 
 Each result is an `Observation`, whose state is BAD (requests fail), BUSY (a warning, or something still in
 progress), IDLE (inactive on purpose) or WELL. `health.of_pod` also uses these states, for a pod. A BUSY
@@ -114,7 +114,7 @@ class ServiceChecks:
 
     def __init__(self, sources: InsightSources, sockets: SocketCache, now_ns: int) -> None:
         self._sources = sources
-        # These are the leader's informers. `hub` is its server for the connections of the node agents.
+        # `hub` is the leader's server for the node agents. Only its informers are needed here.
         self._informers = sources.hub.informers
         self._sockets = sockets
         self._policies = ProxyPolicies(sources)
@@ -165,10 +165,10 @@ class ServiceChecks:
         # Cause.SELECTOR means that the selector matches no pod, and Cause.TARGET_PORT that ready pods do not
         # serve the targetPort. `is_problem` means that the state is BAD, or BUSY and not minor.
         def downgrade(each: Observation) -> Observation:
-            is_optional = (each.cause is Cause.SELECTOR and not is_exposed) or (
+            may_be_unused = (each.cause is Cause.SELECTOR and not is_exposed) or (
                 each.cause is Cause.TARGET_PORT and (has_working_port or service.spec.clusterIP == "None")
             )
-            if each.is_problem and is_optional:
+            if each.is_problem and may_be_unused:
                 return replace(each, state=pb.BUSY, is_minor=is_auxiliary)
             return each
 
@@ -180,8 +180,8 @@ class ServiceChecks:
         if (result := self._backends.get((backend, is_proxied))) is None:
             found = await self._check_backend(backend, is_proxied)
             if found.cause is Cause.SCALED_TO_ZERO:
-                # A Service without pods is only IDLE. As a route's backend it gets a warning, because the
-                # route's requests fail with 503.
+                # By itself, a Service whose workload wants no pods is only IDLE. As a route's backend it gets
+                # a warning, because the route's requests fail with 503.
                 found = replace(found, state=pb.BUSY)
             result = replace(
                 found,
@@ -364,7 +364,7 @@ class ServiceChecks:
         # `candidates` may include workloads that do not match, so the selector is checked again below.
         for each in index.candidates(namespace, selector)[:_PODS_MAX]:
             await yield_if_due(for_response=True)
-            # `workload` is the object's Kind, or None for a non-workload, which this index never holds.
+            # `each.workload` is the object's Kind if that is a workload kind, as it always is in this index.
             if not each.workload:
                 continue
             found = self._informers.find(
@@ -389,7 +389,7 @@ def _evenly_spaced(items: Sequence[T]) -> list[T]:
 
 
 def _explain_no_pods(workloads: Sequence[RevisionedObject]) -> Observation:
-    """Explains a Service whose selector matches these workloads, although none of them has a pod."""
+    """Explains a Service whose selector matches these workloads, but matches no running or starting pod."""
     # `wanted` is the workload's desired number of pods.
     workload = max(workloads, key=lambda each: (progress_of(each).wanted, waking_replicas(each)))
     name = ObjectName.of(workload)

@@ -52,7 +52,8 @@ def patch_command(source: "ObjectWithSpec", patch: Any, *flags: str) -> tuple[st
 def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple[str, ...]:
     """Returns the command that turns `subject.source` into `changed`.
 
-    Returns () if the API would reject the change of a pod, or if a workload would keep its present pods.
+    Returns () if the API would reject the change of a pod, or if a workload's new template would not start a
+    rolling update. A CronJob needs none, because it creates its next Job from the new template.
     """
     source = subject.source
     kind = kind_of(subject.source)
@@ -68,8 +69,7 @@ def edit_command(subject: SchedulingSubject, changed: "ObjectWithSpec") -> tuple
         if changes_only_requests and not validate_update(changed, source, subresource="resize"):
             return patch_command(source, _without_element_order(patch), "--subresource", "resize")
         return ()
-    # A new template helps only if pods are created from it. `subject.rolls` is true if changing the template
-    # starts a rolling update. A CronJob uses the new template for its next Job.
+    # `subject.rolls` is true if changing the template starts a rolling update.
     if not subject.rolls and kind is not CRON_JOB:
         return ()
     # A strategic merge patch identifies spread constraints by topologyKey, which is not always unique.
@@ -113,7 +113,7 @@ def _set_resources_command(source: "ObjectWithSpec", changed: "ObjectWithSpec") 
         for key, each in new[name].requests.items()
         if old[name].requests.get(key) != each
     )
-    # `-c` is needed only with several containers. One entry of `new` is WHOLE_POD.
+    # `-c` is needed only with several containers. `new` has one key for each container, plus WHOLE_POD.
     container = ("-c", name) if len(new) > 2 else ()
     requests = f"--requests={','.join(sorted(changed_requests))}"
     return ("set", "resources", target_of(source), *container, requests, "-n", source.metadata.namespace)

@@ -59,7 +59,7 @@ def _copy_without_field(common: core.EphemeralContainerCommon, field: str) -> co
 
 def validate_ephemeral_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> None:
     """Checks that a write only adds containers."""
-    # MIRROR is the annotation kubernetes.io/config.mirror. The error concerns the whole pod, so has no path.
+    # MIRROR is the annotation kubernetes.io/config.mirror. The path is empty because no one field is wrong.
     if MIRROR in old.metadata.annotations:
         errors.forbidden(path="", detail="static pods do not support ephemeral containers")
         return

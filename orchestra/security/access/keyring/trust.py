@@ -1,9 +1,9 @@
 """Reads and changes the cluster's Trust record and keyring in place, without I/O.
 
 Both are defined in `trust_v1.proto`. The Trust record is in the cluster's store, and lists the certificate
-authorities ("authorities") and the masters (control plane servers). The keyring holds the secret keys: the
-authorities' private keys, the keys that sign ServiceAccount tokens (`token_keys`), and those that encrypt
-Secrets (`secret_keys`).
+authorities ("authorities") and the masters (control plane servers). The keyring holds the authorities'
+private keys, the keys that sign ServiceAccount tokens (`token_keys`), and the keys that encrypt Secrets
+(`secret_keys`).
 
 The masters of a new cluster need TLS between them before they can store a first authority. So they are all
 started with the same token, from which each derives the same temporary "founding" authority.
@@ -36,7 +36,8 @@ from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap
 # that has missed too many rotations for this chain must join again.
 AUTHORITIES_MAX: Final = 16
 SECRET_KEYS_MAX: Final = 1024
-# How many names of removed masters the record keeps in `former`, so that they can still be revoked by name.
+# How many names of removed masters the record keeps in `former`. A removed master still knows the cluster's
+# keys, so an administrator can later "revoke" it by name, which replaces the authority and the Secrets' key.
 _FORMER_MAX: Final = 64
 
 
@@ -143,6 +144,7 @@ def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[st
             add_secret_key(keyring)
             publish_keyring(trust, keyring, members)
         return
+    # Only a master that has the newest keyring may pass it on.
     if keyring.version >= trust.keyring_version:
         wrap_for_masters(trust, keyring)
     # `awaited` has the masters of the initial cluster that do not have the keyring yet.

@@ -1,9 +1,9 @@
 """Elects the master (control plane server) that runs the controllers, when the store is an external etcd.
 
-As in etcd's own elections, the master that creates LEADER_KEY leads until the key is deleted, which happens
-when its etcd lease expires. That period is its "term". Each write of the leader is a transaction with the
-conditions `EtcdTerm.guards`: LEADER_KEY must still have the same create revision. So etcd refuses the writes
-of a former leader.
+As in etcd's own elections, a master becomes the leader by creating LEADER_KEY, which etcd deletes when the
+master's etcd lease expires. A "term" is one period in which a master leads. Each write of the leader is a
+transaction with the conditions `EtcdTerm.guards`: LEADER_KEY must still have the same create revision. So
+etcd refuses the writes of a former leader.
 
 The protocols `LeaderElection` and `LeaderTerm`, which the classes here implement, are in `store.kv.election`.
 """
@@ -78,7 +78,7 @@ class EtcdElection:
     so close `store` only afterwards.
 
     name, address: this master's name and API address, which the other masters see while it leads.
-    ttl_seconds: how long the key of a dead leader remains; at least 2.
+    ttl_seconds: the lease's TTL, and so how long LEADER_KEY can outlast a crashed leader; at least 2.
     """
 
     def __init__(
@@ -195,7 +195,7 @@ class EtcdElection:
             requested_ns = self._clock.monotonic_ns()
             self._lease = await self._store.lease_grant(self._ttl_seconds)
             self._renewed_ns = requested_ns
-        # The field "term" grows from one leader to the next. It is informational: nothing here reads it.
+        # The field "term" is only informational. Any number that grows from one leader to the next will do.
         value = {"name": self._me.name, "address": self._me.address, "term": revision}
         absent = Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, 0)
         put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)
@@ -208,20 +208,20 @@ class EtcdElection:
         if isinstance(existing, RangeResult) and existing.kvs:
             self._set_leader(_decode_key(existing.kvs[0]))
 
-    async def _handle_own_key(self, revision: int) -> None:
+    async def _handle_own_key(self, create_revision: int) -> None:
         """Handles a leader key that has this master's lease, although this master does not lead.
 
         Either the response to the key's creation was lost, and the term starts now. Or this master has ended
         the term while the lease was still valid, and now revokes the lease to delete the key. If it led again
         with the same key, etcd would accept writes from the ended term that are still in flight.
         """
-        if revision == self._last_term_revision:
+        if create_revision == self._last_term_revision:
             lease = self._lease
             self._lease = 0
             await self._store.lease_revoke(lease)
         else:
             await self._renew()
-            await self._lead(revision)
+            await self._lead(create_revision)
 
     async def _renew(self) -> None:
         """Renews the lease. Raises: LeaseNotFound, StoreUnavailable.
@@ -236,23 +236,23 @@ class EtcdElection:
             raise
         self._renewed_ns = requested_ns
 
-    async def _lead(self, revision: int) -> None:
+    async def _lead(self, create_revision: int) -> None:
         """Leads until the lease may have expired, LEADER_KEY has changed, or `EtcdTerm.end` is called."""
-        self._last_term_revision = revision
-        term = self._term = EtcdTerm(revision)
+        self._last_term_revision = create_revision
+        term = self._term = EtcdTerm(create_revision)
         self._set_leader(self._me)
         self._won.set()
-        log.info("elected leader", name=self._me.name, revision=revision)
+        log.info("elected leader", name=self._me.name, revision=create_revision)
         tasks = [
             asyncio.ensure_future(self._keep_lease_alive()),
-            asyncio.ensure_future(self._wait_changed(revision)),
+            asyncio.ensure_future(self._wait_changed(create_revision)),
             asyncio.ensure_future(term.over()),
         ]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
             self._end_term()
-            log.info("stopped leading", name=self._me.name, revision=revision)
+            log.info("stopped leading", name=self._me.name, revision=create_revision)
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)

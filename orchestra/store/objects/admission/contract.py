@@ -42,7 +42,7 @@ def is_crd_or_custom(kind: Kind) -> bool:
 
 
 async def run_in_thread_if_long(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if `is_long`. Long steps with the same `queue_name` run one at a time."""
+    """Runs a pure step, in a thread if `is_long`. Long steps wait in one queue, and run one at a time."""
     return await compute_in_thread_if(is_long, step, queue_name="objects")
 
 
@@ -179,7 +179,7 @@ class Plugin(Generic[ObjectT]):
     needs_caller: ClassVar[bool] = False
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
-        """Returns whether the plugin sees such writes. The result is cached."""
+        """Returns whether the plugin sees such writes. The caller caches the result, so it must not vary."""
         return (
             operation in self.operations
             and (self.kinds is None or kind in self.kinds)

@@ -132,8 +132,8 @@ class Evictor:
     async def _charge_budget(self, budget: policy.PodDisruptionBudget, pod: core.Pod) -> ReservationSet:
         """Returns the reservations that charge the eviction to one budget. Raises: TooManyRequests."""
         if budget.status.observedGeneration == budget.metadata.generation:
-            # A drain retries many times. Refusing is always safe, so the budget's status is enough to refuse,
-            # without counting the pods.
+            # If the status forbids the eviction, refuse without counting the pods: a drain retries many
+            # times. A stale status can then only delay the eviction, and never violate the budget.
             _check_budget(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
         # A percentage or `maxUnavailable` is relative to the replicas that the pods' controllers want. Only
@@ -162,12 +162,12 @@ class Evictor:
         while waiting:
             obj = waiting.pop()
             # The kind and the name of the controlling owner of `obj`, if it is a built-in kind with replicas.
-            named = budgets.scalable_controller(obj)
-            if named is None or named in found:
+            owner = budgets.scalable_controller(obj)
+            if owner is None or owner in found:
                 continue
-            found[named] = await self._read(named[0], obj.metadata.namespace, named[1])
-            if found[named] is not None:
-                waiting.append(found[named])
+            found[owner] = await self._read(owner[0], obj.metadata.namespace, owner[1])
+            if found[owner] is not None:
+                waiting.append(found[owner])
         return lambda kind, name: found.get((kind, name))
 
     async def _read(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
@@ -186,21 +186,21 @@ async def custom_replicas(
     """
     # An ordered set of (the owner's resource, namespace, name). A `Resource` is one API version of a kind,
     # which `kinds.named` looks up. `resource.stored` is the version-independent `Kind`, which `read` takes.
-    named: dict[tuple[Resource, str, str], None] = {}
+    owners: dict[tuple[Resource, str, str], None] = {}
     for pod in pods:
         for owner in pod.metadata.ownerReferences:
             if owner.controller:
                 resource = kinds.named(owner.apiVersion, owner.kind)
                 if resource and resource.scalable and not resource.stored.is_built_in:
-                    named[resource, pod.metadata.namespace, owner.name] = None
+                    owners[resource, pod.metadata.namespace, owner.name] = None
     found = {}
-    for referenced, namespace, name in named:
+    for referenced, namespace, name in owners:
         if (obj := await read(referenced.stored, namespace, name)) is not None:
-            # Each version of a custom kind has its own specReplicasPath. Prefer the version in which the
-            # object is stored: it needs no conversion, so no conversion webhook can delay an eviction.
-            stored_version = kinds.named(obj.apiVersion, obj.kind)
+            # Each version of a custom kind has its own specReplicasPath. Prefer the version in the object's
+            # own apiVersion: it needs no conversion, so no conversion webhook can delay an eviction.
+            own_version = kinds.named(obj.apiVersion, obj.kind)
             version = cast(
-                "CustomVersion", stored_version if stored_version and stored_version.scalable else referenced
+                "CustomVersion", own_version if own_version and own_version.scalable else referenced
             )
             found[obj.metadata.uid] = version.replicas(obj)
     return found

@@ -27,8 +27,9 @@ class Mount:
         self.id = int(fields[0])
         # As "MAJOR:MINOR".
         self.device = _unescape(fields[2])
-        # What is mounted, as a path within its file system, and where it is mounted.
+        # The directory or file that is mounted, as a path within its own file system.
         self.root = _unescape(fields[3].removesuffix(_DELETED))
+        # The mount point.
         self.point = _unescape(fields[4])
         # The optional fields, such as "shared:1".
         self.tags = [_unescape(each) for each in fields[_FIXED_FIELDS:end]]

@@ -25,9 +25,9 @@ from orchestra.objects.kinds import ApiObject, ObjectT
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import storage
 
-# These are annotations of a volume. The value of CLAIM_DELETED is what `claim_deleted_value` returns.
+# A volume's annotation. Its value is what `claim_deleted_value` returns.
 CLAIM_DELETED: Final = "orchestra.dev/claim-deleted"
-# It is present if the controller, and not a user, has set the volume's claimRef.
+# A volume has this annotation if the controller, and not a user, has set its claimRef.
 BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
 
 # The type, reason and message of an event.
@@ -65,13 +65,13 @@ def is_erasing_allowed(volume: storage.PersistentVolume) -> bool:
 def plan_volume(
     volume: storage.PersistentVolume,
     claim: storage.PersistentVolumeClaim | None,
-    nodes: Collection[str],
+    holders_in_cluster: Collection[str],
     now_ns: int,
 ) -> BinderStep:
     """Returns the volume's next step, which is at most one write.
 
-    `claim` is the claim with the uid in claimRef, or None if there is none. `nodes` are the volume's holders
-    whose Node objects still exist. `now_ns` is wall time.
+    `claim` is the claim with the uid in claimRef, or None if there is none. `holders_in_cluster` are the
+    volume's holders whose Node objects still exist. `now_ns` is wall time.
     """
     metadata = volume.metadata
     is_provisioned = volumes.is_provisioned(volume)
@@ -79,7 +79,7 @@ def plan_volume(
     is_protected = volumes.VOLUME_PROTECTION in metadata.finalizers
     has_delete_policy = is_provisioned and volume.spec.persistentVolumeReclaimPolicy == "Delete"
     if claim is None and has_delete_policy and is_erasing_allowed(volume):
-        return _erase(volume, nodes, now_ns)
+        return _erase(volume, holders_in_cluster, now_ns)
     if volumes.ERASE in metadata.annotations:
         # Cancel the erasure. Its conditions no longer hold, for example after a change of the reclaim policy.
         return BinderStep("update", without_annotations(volume, volumes.ERASE, volumes.ERASED_ON))
@@ -119,7 +119,7 @@ def _location_phrase(volume: storage.PersistentVolume) -> str:
     return f" in {volumes.home_of(volume)} on node {node}" if node else ""
 
 
-def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int) -> BinderStep:
+def _erase(volume: storage.PersistentVolume, holders_in_cluster: Collection[str], now_ns: int) -> BinderStep:
     """Requests the erasing, waits for the holders, then deletes the volume and removes its finalizer."""
     metadata = volume.metadata
     is_deleted = metadata.HasField("deletionTimestamp")
@@ -138,7 +138,7 @@ def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int
     pending_nodes = sorted(set(volumes.holders(volume)) - volumes.listed_nodes(volume, volumes.ERASED_ON))
     # Always wait for a holder that still has a Node object. One without may rejoin the cluster, so wait for
     # it too, until a user gives up on it by deleting the volume.
-    if any(node in nodes or not is_deleted for node in pending_nodes):
+    if any(node in holders_in_cluster or not is_deleted for node in pending_nodes):
         return _set_phase(
             volume, "Released", f"waiting for {', '.join(pending_nodes)} to erase the data", now_ns
         )

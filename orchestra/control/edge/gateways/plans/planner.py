@@ -129,8 +129,8 @@ class Planner:
             self.invalidate_dependents(fact)
             gateway = fact[1]
             if isinstance(gateway, ResourceRef):
-                # The fact is ("attached", gateway, listener), which the Gateway's status counts in
-                # attachedRoutes. No other fact has a ResourceRef in that position.
+                # The fact is ("attached", gateway, listener), so the listener's attachedRoutes changes in the
+                # Gateway's status. No other fact has a ResourceRef in that position.
                 self._enqueue_status(gateway)
 
     def _plan_class(self, ref: ResourceRef, resource: ParsedResource | None) -> None:
@@ -153,9 +153,10 @@ class Planner:
             if class_ref in self.classes:
                 plan = plan_gateway(resource, self.classes[class_ref], inputs, self._ports, self.gateways)
         if before and plan and before.age != plan.age:
-            # `age` is (creation time, ResourceRef), so the Gateway was deleted and recreated. Gateways may
-            # share a port such as 443 on the nodes' own addresses, where the older one wins any conflict.
-            # Removing this Gateway's facts outdates the plans of the Gateways that had lost against it.
+            # `age` is (creation time, ResourceRef), so the Gateway was deleted and recreated. Besides its
+            # allocated ports, a Gateway may use a port such as 443 on the nodes' own addresses. It shares
+            # that port with other Gateways, and the older one wins any conflict. Removing this Gateway's
+            # facts outdates the plans of the Gateways that had lost against it.
             self._set_provided(ref, ())
         if (before and before.listeners) != (plan and plan.listeners):
             # The routes that refer to this Gateway depend on its listeners.
