@@ -2,8 +2,10 @@
 
 `main.py` creates an Invocation and chooses one of three ways to run it: `run_standalone` for a command that
 creates its own event loop, `run_blocking` for a "short read", and `run` on asyncio for everything else. A
-short read is a command that needs only a few requests, one after another, on a blocking socket. Despite the
-name, that includes some uses of `exec`.
+short read is a command that needs only a few requests, one after another, on a blocking socket. It need not
+be read-only: an `exec` without stdin or a terminal can be one too.
+
+A BrokenPipeError, as with `| head`, is passed on to `main.py`, which exits with PIPE_CLOSED.
 """
 
 from collections.abc import Callable
@@ -44,10 +46,11 @@ class Invocation:
 
     @property
     def is_short_read(self) -> bool:
-        """Whether to use `run_blocking`, as for `get pods`, or for an `exec` without stdin or a terminal."""
+        """Whether to use `run_blocking`, as for `get pods`."""
         options = self.session.options
+        # A predicate on the session, or None for a command that is never a short read.
         suits_blocking_client = self.command.is_short_read
-        # `options.v` is the verbosity level, from the flag -v.
+        # With -v (verbosity) or --request-timeout, a command always runs on asyncio.
         return (
             suits_blocking_client is not None
             and not options.v

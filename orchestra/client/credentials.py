@@ -150,10 +150,10 @@ def find_credentials(
 
 
 def _context_for(target: str, config: Config, environment: Mapping[str, str]) -> Context:
-    """Returns a context that has one of the addresses in `target`, or else the current context.
+    """Returns a context that has one of the addresses in `target`, or else the current or an empty context.
 
-    The current context may be for another cluster. Its token cannot leak to another machine, because it is
-    sent there only if the server's certificate is signed by the context's CA.
+    The current context may be for another cluster. Its token does not leak to a remote `target`, because
+    `Credentials.tls` requires that server to have a certificate from the context's CA.
     """
     addresses = set(target.replace(" ", "").split(","))
     current = config.contexts.get(config.current, Context())

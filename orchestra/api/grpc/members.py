@@ -1,4 +1,4 @@
-"""Lists and changes the members of the masters' Raft group, and streams backups of its store.
+"""Lists and changes the members of the masters' Raft group, and streams backups of the cluster's data.
 
 Each master (control-plane server) is one member. A learner is a member that receives the log but does not
 vote. A peer address is the HOST:PORT at which a member receives Raft messages from the others.
@@ -63,13 +63,13 @@ class StoreMember(Protocol):
     @property
     def cluster_id(self) -> str: ...
 
-    # This member's own id, as 16 hexadecimal digits. The other ids in this class are integers.
+    # This member's own ID, as 16 hexadecimal digits. The IDs in the methods below are integers.
     @property
     def member_id(self) -> str: ...
 
     @property
     def leader(self) -> int:
-        """The leader's id, 0 while there is none."""
+        """The leader's ID, 0 while there is none."""
         ...
 
     def active_member_ids(self) -> Sequence[int] | None:
@@ -109,8 +109,8 @@ class Members:
         election: tells the name of the leading master, and lets `move_leader` wait until that changes.
         conditions: returns what is wrong with each unhealthy member, by ID. A MemberCondition has a short
             code (`reason`) and a sentence for the user (`problem`). The default returns an empty dictionary.
-        connected: returns the IDs of the members to which this member has a connection. `list_members` sets
-            `unreached` on each member that is missing there, except on this member itself.
+        connected: returns the IDs of the members to which this member has a connection. In the response of
+            `list_members`, the flag `unreached` marks each other member that is not among them.
         """
         self._connected = connected
         self._member = member

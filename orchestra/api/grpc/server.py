@@ -1,4 +1,4 @@
-"""Assembles the gRPC services of a master (a control-plane server), and serves them on its API port.
+"""Assembles the gRPC services of a master (Orchestra's API server), and serves them on its API port.
 
 `master/run.py` creates the `ApiServer` and adds further services to it. Every master serves every service,
 but only the leader (the master that runs the controllers) has the `AgentHub`. This *hub* holds a session, a
@@ -6,8 +6,8 @@ long-lived gRPC stream, with each node agent (Orchestra's kubelet). Other master
 an agent, such as logs and exec, to the leader (`Forwarding`). They also relay the sessions of agents that
 connect to them instead of to the leader.
 
-A master may run as several processes. The hub is then in its *control plane process*, together with the
-controllers and the scheduler, and the other processes route such calls there.
+A master may run as several processes. One of them, the *control plane process*, then has the hub, the
+controllers and the scheduler. The other processes route the calls that need an agent to it.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -94,8 +94,8 @@ class ApiServer:
         self._store = objects
         self._info = info
         self._forwarding = Forwarding(info.name, leader, tls)
-        # Returns a function that signs a ServiceAccount token for a new pod. The hub sends the token to the
-        # agent along with the pod, which saves the agent a request. The default, `no_token`, signs none.
+        # A factory for the function that signs a new pod's ServiceAccount token. The hub sends the token to
+        # the agent along with the pod, which saves the agent a request. By default, no token is signed.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
@@ -122,14 +122,14 @@ class ApiServer:
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
         # Sends the master's own HTTP requests to webhooks and aggregated API servers.
         self.outbound = Outbound(objects, self.pod_streams, leader_changed)
-        # The object store's webhook client sends its requests this way too.
+        # `objects.remote` is the client with which the object store calls webhooks.
         objects.remote.transport = self.outbound
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
         # Serves the resource usage of nodes and pods, as the agents measure it.
         self.usage = MetricsService(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
-        # Serves the dashboard's overview and history, and `orchestra why`, which explains failures.
+        # Serves the data for Orchestra's web dashboard, and for `orchestra why`, which explains failures.
         self.insight = Insight(objects, self._forwarding)
         add(INSIGHT, self.insight)
         add(

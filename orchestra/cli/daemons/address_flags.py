@@ -30,6 +30,7 @@ def parse_virtual_ips(values: list[str]) -> tuple[str, ...]:
                 f'--virtual-ip takes IP addresses without a prefix length or a port; got "{word}"'
             ) from None
         is_special = ip.is_loopback or ip.is_multicast or ip.is_unspecified or ip.is_link_local
+        # A "%" starts an IPv6 zone, as in fe80::1%eth0.
         if is_special or "%" in word or getattr(ip, "ipv4_mapped", None):
             raise UsageError(
                 f"--virtual-ip: {word} cannot move: choose an unused address of the masters' network"
@@ -91,7 +92,7 @@ def with_addresses(settings: MasterSettings, virtual_ip: list[str], cluster_addr
     own_port = settings.listen.rpartition(":")[2]
     if settings.listen.startswith("unix:") or not int(own_port):
         raise UsageError("--virtual-ip and --cluster-address need a fixed TCP port in --listen")
-    # This master's listening address, its address for other machines, and those of the first Raft members.
+    # This master's listening address, its address for other machines, and those in --initial-cluster.
     master_addresses = (settings.listen, settings.advertise, *settings.initial_cluster.values())
     for ip in virtual_ips:
         if ip in (host_of(each).strip("[]") for each in master_addresses):

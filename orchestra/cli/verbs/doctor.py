@@ -50,7 +50,7 @@ class _DoctorReport:
 
 
 def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[Finding]:
-    # The facts are what a shell script reports about this machine, such as its disks and its clock.
+    # `local_facts` runs a shell script that collects data about this machine, such as its disks and clock.
     facts = local_facts(purpose)
     found = host_findings(facts, purpose)
     # If the current user is not root, this checks the requirements for running a node agent as that user.
@@ -58,7 +58,7 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     # In Orchestra, the node agent runs HAProxy as the built-in ingress controller. If the cluster has an
     # Ingress for that controller (`has_routes`), this checks HAProxy, and that ports 80 and 443 are open.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
-    # `cluster.clock` is how far a master's clock is ahead of this machine's, or None if that is unknown.
+    # `cluster.clock` is the offset of a master's clock from this machine's, or None if that is unknown.
     if cluster.clock is not None:
         found += clock_skew_findings(
             facts, reference=cluster.clock, reference_name="the master's", is_master=MASTER in purpose.roles
@@ -159,7 +159,7 @@ async def _doctor(session: Session) -> int:
 def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorReport, bool]:
     """Examines this machine, and repairs it with --fix. Returns the report, and whether every fix worked."""
     options = session.options
-    # This detects the machine's roles. It reports an invalid config file, or a daemon that is not running.
+    # This detects the machine's roles. An invalid config file or a stopped daemon becomes a finding.
     purpose, setup_findings = local_purpose()
     # Without a detected role or --role, a machine whose CLI is configured for an API server is taken for a
     # user's workstation, with no role. Any other may be about to join a cluster, so both roles are checked.

@@ -5,7 +5,7 @@ scheduled or are not ready.
 
 A `Session` is one run of a command: its arguments, its flags (`options`) and its API client. A
 `RevisionedObject` is a workload of one of the three kinds. `target_of(obj)` is (kind, namespace, name).
-`ChangePrinter` prints lines such as "deployment.apps/web paused", and has the value of --dry-run.
+`ChangePrinter` prints lines such as "deployment.apps/web paused", and tells which --dry-run mode is set.
 """
 
 import asyncio
@@ -77,8 +77,8 @@ async def _status(session: Session) -> int:
         raise OrchestraError("no resources found")
     # The workload that is being waited for, which the error after a timeout explains.
     current = found.objects[0]
-    # The scheduler's messages about unschedulable pods for which a hint has been printed. If there are any,
-    # the final error omits the hint.
+    # The scheduler's messages that have been explained on stderr: why pods of `current` cannot be scheduled.
+    # If there are any, the final error does not explain that again.
     explained: set[str] = set()
     try:
         async with asyncio.timeout(session.options.timeout or None):
@@ -101,7 +101,7 @@ class _RolloutStuck(OrchestraError):
 async def _error_with_reasons(
     session: Session, obj: "RevisionedObject", message: str, is_explained: bool
 ) -> Reported:
-    """Returns an error that prints `message`, and then a line for each reason why pods are not ready.
+    """Returns an error whose lines are `message`, and then each reason why pods are not ready.
 
     It adds why pods cannot be scheduled, unless `is_explained` says that this was printed already.
     """
@@ -248,7 +248,7 @@ async def _roll_back(session: Session, changes: ChangePrinter, obj: "RevisionedO
         session.write(f"{object_name(obj)} {text}")
         return
     # A Deployment gets back the annotations of the old ReplicaSet, except bookkeeping such as the revision
-    # number. Other workloads get back only the annotation with the change cause.
+    # number. Other workloads get back only the annotation kubernetes.io/change-cause.
     annotations = annotations_after_undo(obj, old)
     # By default, `to_json` would write zero values for required fields that are unset.
     template_json = to_json(template, fill_required=False)

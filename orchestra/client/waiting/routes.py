@@ -1,7 +1,7 @@
 """Sends HTTP requests to an Ingress until the application answers, and explains why it does not.
 
 `orchestra expose` and `orchestra up` use it to check a new Ingress. An `IngressRoute` is one host and path of
-an Ingress. The proxy is the ingress controller's HAProxy on the nodes.
+an Ingress. The proxy is the HAProxy that Orchestra's built-in ingress controller runs on the nodes.
 """
 
 import asyncio
@@ -101,7 +101,7 @@ async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[st
     # The ingress controller records a Served Event when all problems are gone, so older warnings are skipped.
     current = unresolved_warnings(events.items, recovery_reason="Served")
     warnings = {each.reason: each.message for each in current}
-    # NotServed means that no node accepts HTTP, or none accepts HTTPS. If present, only it is returned.
+    # NotServed says that no node serves Ingresses over HTTP, HTTPS or both. It hides the other warnings.
     return [warnings["NotServed"]] if "NotServed" in warnings else list(warnings.values())
 
 

@@ -1,4 +1,4 @@
-"""The controllers, as in kube-controller-manager. They run in the control-plane process that is the leader.
+"""The controllers, as in kube-controller-manager. Only the elected control plane server runs them.
 
 `manager` creates and starts all controllers. `framework` has the `Reconciler` interface that each one
 implements, and the runner that calls it. The other packages group the controllers by subject.

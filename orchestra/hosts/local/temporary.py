@@ -20,7 +20,7 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
 
     Returns a message for the user if the directory stays, and otherwise "".
     """
-    # `why_no_ids` returns "" if the user can have a user namespace with subordinate ids.
+    # `why_no_ids` returns why the user cannot have a user namespace with subordinate ids, or "".
     has_subordinate_ids = os.geteuid() != 0 and not rootless.why_no_ids()
     if has_subordinate_ids:
         # This takes a separate process, because a process cannot leave a user namespace again.
@@ -52,6 +52,6 @@ if __name__ == "__main__":
     from orchestra_agent.network.rootless import user_namespace
 
     data_directory = Path(sys.argv[1])
-    # Become root in a user namespace that maps the subordinate ids, which allows deleting their files.
+    # Become root in a user namespace that owns the directory's files, including those of subordinate ids.
     user_namespace.enter_for(data_directory)
     _remove(data_directory, keeps_volumes=len(sys.argv) > 2)

@@ -52,8 +52,8 @@ class Descriptor(NamedTuple):
         """The platform, Python and C library that the image needs; None if it names no platform."""
         if self.platform is None:
             return None
-        # `normalized` gives the canonical spelling, such as arm64 for arm64/v8. `from_labels` reads the
-        # Python version and the C library from the annotations.
+        # `normalized` gives the canonical spelling: arm64/v8 becomes arm64, for example. `from_labels` reads
+        # the Python version and the C library from the annotations.
         return NodeTarget.from_labels(self.platform.normalized(), self.annotations)
 
 
@@ -81,7 +81,7 @@ class Index(NamedTuple):
         """Returns the manifest that suits a platform best. A manifest without a platform is the last choice.
 
         `node` describes the node's Python and C library. An image without a base image uses them, so it is
-        chosen only if the node has the Python version that it needs, and its C library or a newer version.
+        chosen only if the node has the right Python version, and the right C library in a new enough version.
 
         Raises: FormatError.
         """

@@ -44,8 +44,8 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     Raises: BadRequest.
     """
     body = {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
-    # `managedFields: []` asks to clear the managed fields. `with_explicit_reset` rewrites it as `[{}]`, which
-    # means the same, because in protobuf an empty list cannot be distinguished from a missing one.
+    # Both `managedFields: []` and `[{}]` ask to clear the managed fields. Protobuf cannot distinguish an
+    # empty list from a missing one, so `with_explicit_reset` replaces the first by the second.
     decoded = decode(form.message, with_explicit_reset(body), strict=strict)
     # `clear_zeros` normalizes the message to what Kubernetes would see: for example, it unsets a field with a
     # zero value unless the field is a pointer in Go.

@@ -2,7 +2,10 @@
 
 Reads and watches are served from the state machine. Writes go through a `CommandProposer`, which appends them
 to the Raft log and waits until they are applied. Each control plane server has such a store, and is a
-*member* of one Raft group. Leases, alarms and revisions are those of etcd.
+*member* of one Raft group. Leases, alarms, revisions and serializable reads work as in etcd.
+
+`CommandRefused` is the base class of the errors for a rejected request, which has changed nothing. `NoSpace`
+means that the store's disk is full.
 """
 
 from collections.abc import Awaitable, Callable
@@ -188,7 +191,7 @@ class LocalStore:
         self._watches.replace(machine)
 
     def fail(self, reason: str) -> None:
-        """Ends every watch with StoreUnavailable."""
+        """Ends every watch with StoreUnavailable, when this member fails or shuts down."""
         self._watches.fail(reason)
 
 

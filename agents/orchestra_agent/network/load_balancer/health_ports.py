@@ -1,6 +1,6 @@
 """Listens on kube-proxy's two HTTP ports, at which load balancers and tools check the health of a node.
 
-The agent (Orchestra's daemon on each node) also does kube-proxy's job, and its class `NodeNetwork` runs this.
+The agent (Orchestra's daemon on each node) also does kube-proxy's job. `node_network.py` runs `HealthPorts`.
 The *health port* (10256 by default) serves /healthz and /livez, and the *status port* serves /proxyMode.
 Until the first request they cost only their sockets: the HTTP server (`HealthResponder`) and the pages
 (`node_health.py`) are imported then.
@@ -25,7 +25,7 @@ log = get_logger("agent.network")
 # kube-proxy's port for /proxyMode, which is open only on loopback.
 STATUS_PORT: Final = 10249
 _LOCALHOST: Final = "127.0.0.1"
-# How often a port that another program is using is retried.
+# How long to wait before trying again to listen on a port, for example if another program is using it.
 _RETRY_S: Final = 30.0
 
 

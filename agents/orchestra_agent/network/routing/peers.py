@@ -6,9 +6,12 @@ they do not get through, it asks for the tunnel or a lower MTU (`RouteOverride`)
 `PeerRoutes.sync` after each relevant change.
 
 A node's gateway address is its own address in its pod CIDR, and its gateway device is the network device that
-holds this address. All routes of this node have a metric that is unique to it, because several nodes may
-share a machine. The `layout` has this node's addresses and device names, and one "family" for each IP version
-in use. The `snapshot` has the kernel's links, routes and neighbours as they were read before the sync. A
+holds this address. Several nodes may share a machine, so each node marks its routes with a metric of its own
+(for the exception, see _HOST_ROUTE_METRIC).
+
+The `layout` has this node's addresses and device names, and one "family" for each IP version in use. A
+family's `node_cidr` is this node's pod CIDR, and its `cluster_cidr` is that of the whole cluster. The
+`snapshot` has the kernel's links, routes and neighbours as they were read before the sync. A
 `wire.NodeNetwork` is the control plane's protobuf message with one node's address and pod CIDRs.
 """
 
@@ -73,7 +76,7 @@ class PeerPath(NamedTuple):
     pod_cidr: IpNetwork
     # Whether a direct route is possible and allowed. An override may still choose the tunnel.
     can_route_directly: bool
-    # The MTU of the device through which the packets leave, without any override.
+    # The MTU of the tunnel device if the route uses it, and otherwise of the device that leads to `address`.
     mtu: int
 
 
@@ -81,8 +84,9 @@ class PeerPath(NamedTuple):
 class RoutingState:
     """The result of a sync: how the pods of other nodes are reached."""
 
-    # Whether any node is reached without the tunnel, and whether any node is reached through it.
+    # Whether any node is reached without the tunnel. Another node on this machine counts.
     uses_direct_routes: bool = False
+    # Whether any node is reached through the tunnel.
     uses_tunnel: bool = False
     # The sorted names of the nodes to whose pods there is no route.
     unroutable_nodes: tuple[str, ...] = ()
@@ -161,7 +165,7 @@ class PeerRoutes:
         tunnel_error = ""
         try:
             if path_mtus:
-                # The tunnel exists even if no route uses it, so that other nodes can probe it.
+                # The tunnel device exists even if no route uses it, to receive the probes of other nodes.
                 wanted |= _sync_tunnel(kernel, snapshot, layout, tunnelled, overrides, tunnel_mtu)
             else:
                 kernel.delete_link(layout.names.tunnel_device)

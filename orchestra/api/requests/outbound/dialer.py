@@ -1,9 +1,8 @@
 """The TCP connections from a master to webhooks and aggregated servers, which `pools.py` keeps for reuse.
 
 A master is a control plane server. `dial` connects directly. A connection to a pod is instead a tunnel with
-two relays: first the leader, then the node agent (Orchestra's kubelet) of the pod's node. The leader is the
-elected master, to which all node agents keep a connection. `BackgroundConnection` keeps a direct connection
-or a tunnel open beyond the request that created it.
+two relays: first the leader (the elected master), then the node agent (Orchestra's kubelet) of the pod's
+node. `BackgroundConnection` keeps a direct connection or a tunnel open beyond the request that created it.
 """
 
 import asyncio
@@ -33,7 +32,8 @@ class BackgroundConnection:
     """
 
     def __init__(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
-        # The received bytes that have not been read. `end` marks end-of-file, and `discard` also drops them.
+        # The received bytes that have not been read. `end()` marks end-of-file, after which they can still be
+        # read. `discard()` marks end-of-file and drops them.
         self._inbox = Pipe()
         self._connection: ByteStream | None = None
         # Set once the attempt to connect has succeeded or failed.
@@ -83,7 +83,7 @@ class BackgroundConnection:
         self._connect_finished.set()
 
     async def _run(self, connector: Connector, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
-        # The API calls that this task makes run with the master's own identity, not a user's.
+        # Any API call that `connector` makes runs with the master's own identity, not a user's.
         CALLER.set(MasterCaller())
         try:
             # `first_of` runs its arguments as tasks until one of them ends, and cancels the others.

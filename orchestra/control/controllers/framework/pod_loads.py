@@ -54,7 +54,7 @@ class PodLoads:
         self._by_key: dict[Hashable, set[str]] = {}
         self._by_node: dict[str, set[str]] = {}
         self._handlers: list[Callable[[Hashable], None]] = []
-        # Called with a node's name when the set of followed pods on it changes. `control.agents` sets this.
+        # A callback that `control.agents` installs. It gets the name of a node whose followed pods changed.
         self.on_followed: Callable[[str], None] = lambda node: None
 
     # -- for autoscalers -------------------------------------------------------------------------------
@@ -97,8 +97,8 @@ class PodLoads:
     def subscribe(self, handler: Callable[[Hashable], None]) -> None:
         """Calls `handler` with an autoscaler's key when it should look at its pods without delay.
 
-        That is when one of them is first measured, or when an agent's report flags that a pod's CPU or memory
-        usage has risen sharply. The agent decides what counts as sharp.
+        That is when a report measures one of them that had no valid measurement, or flags that a pod's CPU or
+        memory usage has risen sharply. The agent decides what counts as sharp.
         """
         self._handlers.append(handler)
 

@@ -30,13 +30,14 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
     NodeAffinity(),
     # Rejects a node whose container runtime lacks a feature that the pod's security context requires.
     NodeIsolation(),
-    # Some Orchestra nodes run all pods in the host's network. This rejects such a node if the pod sets net.*
-    # sysctls, or if its namespace enforces the Pod Security level baseline or restricted.
+    # An Orchestra node may have no pod network, so that all its pods run as if they had hostNetwork. This
+    # rejects such a node if the pod sets net.* sysctls, or if its namespace enforces the Pod Security level
+    # baseline or restricted.
     NodePodNetwork(),
     # Rejects a node that cannot enforce NetworkPolicies, if one selects the pod.
     NodePolicies(),
 )
-# These reject a node whose pods leave no room for the new one.
+# These reject a node whose pods already use a hostPort or the resources that the new pod needs.
 CAPACITY_FILTERS: tuple[CapacityFilter, ...] = (NodePorts(), NodeResourcesFit())
 # These reject a node because of the pods in its topology domain.
 INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAffinity())

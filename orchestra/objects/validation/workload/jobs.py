@@ -1,8 +1,8 @@
 """Validates a Job's spec and its updates, for writes of Jobs and CronJobs.
 
 `errors.lenient` is for the rules of Kubernetes that an earlier release of Orchestra did not enforce. Breaking
-one fails a write through the Kubernetes REST API. A write through Orchestra's own gRPC API, or by one of its
-controllers, succeeds with a warning, so that older manifests keep working.
+one fails a write through the Kubernetes REST API. A write through Orchestra's own gRPC API, or by a built-in
+controller, succeeds with a warning, so that older manifests keep working.
 
 Name checks such as `names.dns_subdomain` return an error message, or None for a valid name.
 """
@@ -26,7 +26,7 @@ _INDEXES_MAX = 100_000
 # maxFailedIndexes and parallelism.
 _LARGE_JOB_FAILED_INDEXES_MAX = 10_000
 _RULES_MAX = 20
-_EXIT_CODES_MAX = 255
+_EXIT_CODE_COUNT_MAX = 255
 _HTTP_PATH = re.compile(r"[-A-Za-z0-9/._~%!$&'()*+,;=:]+")
 _NON_NEGATIVE_FIELDS = (
     "parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "backoffLimitPerIndex",
@@ -162,7 +162,7 @@ def _validate_exit_codes(
         errors.invalid(f"{path}.values", [], "at least one value is required")
     elif sorted(codes.values) != list(codes.values):
         errors.lenient.invalid(f"{path}.values", list(codes.values), "must be ordered")
-    errors.max_items(f"{path}.values", len(codes.values), _EXIT_CODES_MAX)
+    errors.max_items(f"{path}.values", len(codes.values), _EXIT_CODE_COUNT_MAX)
     seen: set[int] = set()
     for index, code in enumerate(codes.values):
         errors.unique(f"{path}.values[{index}]", code, seen)
@@ -219,7 +219,8 @@ def _immutable_pod_spec(job: batch.Job) -> core.PodSpec:
 
     Those may change while the Job is suspended and has no active pods, which job queues such as Kueue need.
     """
-    spec = comparable_pod(job.spec.template).spec
+    pod_with_defaults = comparable_pod(job.spec.template)
+    spec = pod_with_defaults.spec
     for field in ("affinity", "nodeSelector", "tolerations", "schedulingGates"):
         spec.ClearField(field)
     for container in (*spec.containers, *spec.initContainers):

@@ -9,13 +9,14 @@ A `Filter` describes the objects to list. It has these members:
 - `scope` is the only namespace that can match, or "".
 - `refine` is None, or a function that filters custom objects by a selector on their CRD's selectableFields.
 - `check` rejects a field selector with unknown fields.
-- `exact` returns the value that the field selector requires of a field.
+- `exact(field)` returns the value that the field selector requires of a field.
 
 A `BulkFilter` applies a Filter to many stored objects, and decodes almost none of them.
 
 A `ListPosition` is the content of a continue token: the list's key prefix, the next key, the revision to read
 at, and the time of the first page (`began`). The revision NEWEST (-1) means the store's current revision. A
-token is "aged" once TOKEN_SECONDS (five minutes) have passed since `began`. With `began` 0, it never ages.
+token is "aged", and so due to expire, once TOKEN_SECONDS (five minutes) have passed since `began`. A `began`
+of 0 turns this off.
 
 A `GuardedStore` wraps the key-value store (its attribute `unguarded`), and adds a deadline to each call.
 """
@@ -52,7 +53,7 @@ __all__ = [
 CHUNK_KEYS = 500
 _CHUNK_KEYS_MAX = 16_000
 # This many objects are decoded between two chances to yield to the event loop.
-_STEP_OBJECTS = 100
+_DECODE_BATCH_OBJECTS = 100
 # How many times `_read_newest` tries. An attempt fails if its revision is compacted while it reads.
 READ_TRIES = 4
 # How long a read waits for a revision that the store has not reached, and how often it polls in that time.
@@ -152,7 +153,7 @@ class ObjectLister:
         """Reads a page of at most `limit` objects, or of all objects if that is 0.
 
         continue_: a token that continues a list at its revision.
-        after: starts the page after this key, at the newest revision.
+        after: starts the page after this store key, as an alternative to a token.
         revision: the page is at least as new as this revision, or with `exact` at exactly this revision.
         now: the time in Unix seconds if tokens should expire by age, and otherwise 0.
         Raises: BadRequest for an invalid token; Expired when the revision is compacted; DeadlineExceeded if
@@ -232,8 +233,10 @@ class ObjectLister:
         bulk_filter = BulkFilter(object_filter, self._decoder)
         size = CHUNK_KEYS
         while True:
-            keys = min(CHUNK_KEYS, limit - len(taken)) if object_filter.everything else size
-            result = await self._store.range(Range(start, end, limit=keys if limit else 0, revision=revision))
+            chunk_keys = min(CHUNK_KEYS, limit - len(taken)) if object_filter.everything else size
+            result = await self._store.range(
+                Range(start, end, limit=chunk_keys if limit else 0, revision=revision)
+            )
             revision = revision or result.revision
             if object_filter.everything:
                 taken.extend(result.kvs)
@@ -307,16 +310,17 @@ class ObjectLister:
         """Decodes the objects of a page, in chunks between which other tasks run."""
         decode = self._decoder.decode
         objects: list[ObjectT] = []
-        for first in range(0, len(kvs), _STEP_OBJECTS):
+        for first in range(0, len(kvs), _DECODE_BATCH_OBJECTS):
             if first:
                 # Yields if building API responses has already taken too long in this event loop iteration.
                 await yield_if_due(for_response=True)
-            objects.extend(decode(kind, kv) for kv in kvs[first : first + _STEP_OBJECTS])
+            objects.extend(decode(kind, kv) for kv in kvs[first : first + _DECODE_BATCH_OBJECTS])
         return objects
 
 
 async def newest_revision(store: GuardedStore) -> int:
     """Returns the revision of the newest write that any API server of the cluster has acknowledged."""
+    # Any key would do: the response to every read has the store's current revision.
     return (await store.range(Range(_REVISION_KEY, count_only=True))).revision
 
 

@@ -52,7 +52,7 @@ class _FullCreate(CreateWrite[core.Pod]):
     on_admitted: Callable[[CreateWrite[core.Pod]], None] = lambda request: None
 
     def commit(self, committer: Committer, kv: KeyValue | None) -> Awaitable[Written | WriteConflict]:
-        """Stores the admitted pod. `kv`, the stored entry that a write replaces, is None for a create."""
+        """Stores the admitted pod. `kv` is always None here, because a create replaces no stored entry."""
         self.on_admitted(self)
         return committer.commit(self, kv)
 
@@ -112,7 +112,8 @@ class PodSeries:
     def _save_prototype(self, request: CreateWrite[core.Pod]) -> None:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
         # `is_reviewed` means that webhooks or admission policies have run, and they must see each pod.
-        # `reservations` are further store operations that admission has added for this one pod's transaction.
+        # `reservations` are store operations that admission has added to the transaction of only this pod.
+        # A copy needs a generated name, so the template must not have a fixed one.
         if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
             return
         metadata = request.obj.metadata

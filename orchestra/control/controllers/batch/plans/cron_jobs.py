@@ -29,6 +29,7 @@ class CronPlan:
 
     # The next scheduled time. None if the CronJob is suspended or its schedule is invalid.
     next_time: int | None = None
+    # The Job to create now, if any.
     create: batch.Job | None = None
     # With the concurrencyPolicy Replace, the running Jobs, which are deleted before the new one is created.
     replace: Sequence[batch.Job] = ()
@@ -63,18 +64,19 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
     due = schedule.latest(last, now)
     if due is None:
         return CronPlan(next_time)
-    # The time as RFC 3339 text.
-    when = format_seconds(due)
+    due_text = format_seconds(due)
     if spec.HasField("startingDeadlineSeconds") and now - due > spec.startingDeadlineSeconds:
-        message = f"The job of {when} does not start: startingDeadlineSeconds have passed"
+        message = f"The job of {due_text} does not start: startingDeadlineSeconds have passed"
         return CronPlan(next_time, notice=("Warning", "MissSchedule", message))
     running = [job for job in owned if is_active(cron, job)]
     if running and spec.concurrencyPolicy == "Forbid":
-        message = f"The job of {when} waits for job {running[0].metadata.name}: concurrencyPolicy is Forbid"
+        message = (
+            f"The job of {due_text} waits for job {running[0].metadata.name}: concurrencyPolicy is Forbid"
+        )
         return CronPlan(next_time, notice=("Normal", "JobAlreadyActive", message))
     job = jobs.job_from(cron, name=job_name(cron, due))
     # This is the annotation batch.kubernetes.io/cronjob-scheduled-timestamp.
-    job.metadata.annotations[jobs.SCHEDULED_AT] = when
+    job.metadata.annotations[jobs.SCHEDULED_AT] = due_text
     if spec.HasField("startingDeadlineSeconds"):
         # Times that are older than the deadline do not count towards _MISSED_TIMES_MAX.
         last = max(last, now - spec.startingDeadlineSeconds)
@@ -97,7 +99,8 @@ def _missed_times(schedule: Schedule, after: int, now: int) -> int:
 def is_active(cron: batch.CronJob, job: batch.Job) -> bool:
     """Whether a Job belongs in status.active, and counts for the concurrency policy.
 
-    As in Kubernetes, a Job from `kubectl create job --from` counts only if status.active already lists it.
+    A Job without a scheduled time, as from `kubectl create job --from`, is never added to status.active. As
+    in Kubernetes, it counts only if it is listed there already.
     """
     if jobs.finished_condition(job) is not None:
         return False

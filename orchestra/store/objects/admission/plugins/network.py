@@ -8,8 +8,8 @@ A plugin runs for its `kinds` and `operations` (by default only CREATE): `mutate
 `admit` after it. A `LookupPlugin` reads other objects through `_lookups`.
 
 In a `Request`, `obj` is the object being written and `old` the stored one, or None for a create. `existing`
-returns `old` where that cannot be None. `reservations` are the node ports and cluster IPs that the write
-acquires or releases.
+is `old`, asserted not to be None. `reservations` are the node ports and cluster IPs that the write acquires
+or releases.
 """
 
 from dataclasses import replace
@@ -36,7 +36,10 @@ if TYPE_CHECKING:
 
 
 class ServiceRanges(LookupPlugin["networking.ServiceCIDR"]):
-    """Refuses conflicting address ranges, and the deletion of the ServiceCIDR `kubernetes`."""
+    """Refuses conflicting address ranges, and the deletion of the ServiceCIDR `kubernetes`.
+
+    Ranges conflict if, for example, a Service range overlaps a pod range.
+    """
 
     kinds = (SERVICE_CIDR,)
     operations = (CREATE, UPDATE, DELETE)
@@ -104,7 +107,7 @@ class ServiceAllocation(Plugin["core.Service"]):
 
     kinds = (SERVICE,)
     operations = (CREATE, UPDATE, DELETE)
-    # None means all subresources.
+    # None means that the plugin sees the writes to the Service itself and to every subresource.
     subresources = None
 
     def __init__(self, ports: NodePortAllocator, addresses: ClusterIpAllocator) -> None:
