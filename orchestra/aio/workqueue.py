@@ -35,7 +35,7 @@ class WorkQueue(Generic[K]):
         # `_ready`.
         self._backlog: dict[K, None] = {}
         self._is_paused = False
-        # How many keys `get()` has returned. It decides when it is the backlog's turn.
+        # How many keys `get()` has returned, for comparison with BACKLOG_EVERY.
         self._taken = 0
         # The keys between `get()` and `done()`, and the subset that was added again in that time.
         self._processing: set[K] = set()
@@ -58,7 +58,8 @@ class WorkQueue(Generic[K]):
 
         A standby control plane server calls this. It watches objects and queues their keys, but starts its
         workers only when it becomes the leader. By then, the previous leader has already reconciled most of
-        those keys. So `get()` prefers keys that are added later, and takes the backlog's newest key first.
+        those keys. So `get()` prefers keys that are added after the pause. From the backlog it takes the
+        newest key first, which the previous leader is the least likely to have reconciled.
         """
         self._is_paused = True
 
@@ -121,7 +122,7 @@ class WorkQueue(Generic[K]):
     async def get(self) -> K:
         """Waits for the next key and returns it. Call `done()` after processing it.
 
-        Raises: MailboxClosed once this queue is closed.
+        Raises: MailboxClosed (borrowed from `Mailbox`, another queue class) once this queue is closed.
         """
         self._is_paused = False
         while not self._ready and not self._backlog:

@@ -1,10 +1,11 @@
 """Decides how a node's pods are connected, and coordinates all networking parts of the node agent.
 
 A node is in one of two modes. With a pod network, each pod has addresses of its own, and nftables serves
-Services. Without a pod network, pods share the node's network, and a userspace proxy in the agent serves
-Services. Cluster IPs do not work then, so the "fallback" gives each Service a loopback address, and lists it
-in the pods' /etc/hosts. A rootless agent (one that is not root) combines both modes: its pod network is in a
-separate network namespace, while the proxy and the fallback serve Services in the host's network namespace.
+Services. Without one, all pods use the node's network as if they had `hostNetwork`, and a userspace proxy in
+the agent serves Services. Cluster IPs do not work then, so the "fallback" gives each Service a loopback
+address, and lists it in the pods' /etc/hosts. A rootless agent (one that is not root) combines both modes:
+its pod network is in a separate network namespace, while the proxy and the fallback serve Services in the
+host's network namespace.
 
 The layout is the node's address ranges and device names, and is None without a pod network. Its `families`
 have the ranges of each IP family. It follows from the topology: the address ranges of the cluster and of all
@@ -88,8 +89,8 @@ class NodeNetwork:
         listener: NetworkListener,
     ) -> None:
         self._node = settings.name
-        # The node's tag is a random number that is stored in its data directory. It makes the names of the
-        # node's network devices and nftables tables unique, because several nodes may run on one machine.
+        # The node's tag is a random number, stored among the files of the container runtime (the "spawner").
+        # It makes the names of the node's devices and nftables tables unique, as nodes may share a machine.
         self._names = KernelNames(tag=SpawnerFiles(settings.data_dir).node_tag())
         self._address = address
         self._proxy = proxy
@@ -115,7 +116,7 @@ class NodeNetwork:
         self._why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # The value of the Node label orchestra.dev/network. PODS means a pod network, and HOST none. VXLAN
         # means a pod network that other nodes reach only through a VXLAN tunnel: either --network asks for
-        # that, or the agent is rootless and has a tunnel, whose source address is `tunnel_source`.
+        # that, or a rootless agent's namespace has a tunnel (otherwise `tunnel_source` is None).
         self.label: str = PODS
         if self._why_unsupported:
             self.label = HOST
@@ -156,8 +157,8 @@ class NodeNetwork:
         # Whether pods from before the agent's restart still run, and so may be using the existing network. It
         # is cleared once the network has been configured.
         self._has_inherited_pods = False
-        # Whether the topology has a change that is not applied yet. This outlasts a call of `handle` that is
-        # cancelled because the connection to the master has ended.
+        # Whether the topology has a change that is not applied yet. If `handle` is cancelled, as when the
+        # connection to the master ends, this stays true, so that the next call applies the change.
         self._has_pending_topology = False
         # Set with the first layout, and never cleared. Most background tasks wait for it.
         self._had_layout = asyncio.Event()
@@ -218,7 +219,7 @@ class NodeNetwork:
         """
         self._has_inherited_pods = has_pods
         await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
-        # The topology is saved in the form in which masters send their updates: a `wire.Orders` message.
+        # The topology is saved as a `wire.Orders`, the protobuf message in which masters send their updates.
         self.topology.handle(wire.Orders.FromString(saved_topology))
         await self.configure()
 
@@ -359,7 +360,7 @@ class NodeNetwork:
         if layout is not None and not netns.pod_network.is_rootless:
             self._fallback.turn_off()
             return
-        # These ranges, the pod CIDRs, can be reached only from inside a rootless agent's namespace.
+        # Record that a rootless agent's pod CIDRs can be reached only from inside its separate namespace.
         netns.pod_network.internal_ranges = (
             [family.cluster_cidr for family in layout.families] if layout is not None else ()
         )
@@ -470,6 +471,7 @@ class NodeNetwork:
         if is_faulty:
             event = RecordEvent("Warning", current.reason, current.message, container="")
             self._listener.record_event(None, event)
+        # "HostNetwork" means that the node had no pod network before, which is not a fault that has ended.
         elif has_network and before.status != "True" and before.reason != "HostNetwork":
             event = RecordEvent("Normal", "PodNetworkWorks", current.message, container="")
             self._listener.record_event(None, event)

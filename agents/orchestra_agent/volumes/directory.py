@@ -6,7 +6,7 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
     links/<volume>                a symlink to a volume that outlives the pod
     used/<persistent volume>      an empty file that tells a restarted agent that the pod uses this volume
     secrets/<volume>              a volume with Secrets; on a tmpfs if the agent is allowed to mount one
-    account/                      the ServiceAccount's token and files, unless they are in the spawner's tmpfs
+    account/                      the ServiceAccount's token and files; see `service_account_folder`
     user-ids                      the first host uid of the pod's user namespace, if it has one
     logs/<container>/<run>.log    logs; `logs` may instead be a symlink, see node_logs.py and `log_offset`
     work/<container>              the default working directory of a container that has no image

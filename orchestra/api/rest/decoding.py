@@ -6,9 +6,10 @@ kube-apiserver.
 A tree is a parsed JSON or YAML document. A field warning is the message about one unknown or duplicate field;
 the request's `fieldValidation` decides whether the caller treats it as an error, as a warning or not at all.
 
-`values_max` limits the number of values in a body (each scalar, list and map is one), which bounds the CPU
-time of a write. `Strategy.values_max` is the default limit. A `BodyType` has the apiVersion and kind that the
-URL path calls for, and their protobuf class (`message`).
+`values_max` limits the number of values in a body, which bounds the CPU time of a write. In a tree, each
+scalar, list and map is one value. A `Strategy` holds the API rules of one kind, and its base class has the
+default limit. A `BodyType` has the apiVersion and kind that the URL path calls for, and their protobuf class
+(`message`).
 """
 
 from typing import TYPE_CHECKING, Any, Final
@@ -61,7 +62,8 @@ def parse_apply_body(media_type: str, body: bytes, values_max: int) -> tuple[Any
 
 def check_patch_json(media_type: str, body: bytes, values_max: int) -> None:
     """Raises BadRequest for a patch that is not valid JSON, or exceeds the limits."""
-    # A JSON patch may have 10,000 operations. Each is four values: the object, and its op, path and value.
+    # A JSON patch may have 10,000 operations. A typical one is four values (a map with op, path and value),
+    # so a limit of 50,000 leaves some room.
     load_json(body, "the patch", max(values_max, 50_000) if "json-patch" in media_type else values_max)
 
 
@@ -80,7 +82,7 @@ def _parse(media_type: str, body: bytes, values_max: int) -> tuple[Any, list[_Fi
 
 
 def _parse_yaml(body: bytes, values_max: int) -> tuple[Any, list[_FieldWarning]]:
-    # Imported here, because most clients send no YAML, and the first request should not wait for it.
+    # Imported here, so that a server whose clients send no YAML spends no time on loading the YAML parser.
     from orchestra.objects.syntax.documents import read_value
 
     duplicates: list[TreeProblem] = []
@@ -141,7 +143,8 @@ def decode_object(
 
 
 def _check_value_count(type_: BodyType, encoded: bytes, values_max: int) -> None:
-    # Skip the counting for a short body, on the estimate that one byte counts as at most two values.
+    # `count_values` counts the fields that are set and the items of lists and maps. It adds a surcharge for
+    # each nested message that has many fields. Skip it for a short body, assuming at most two values a byte.
     may_be_over = 2 * len(encoded) > values_max
     if may_be_over and count_values(type_.message.DESCRIPTOR, encoded, values_max) > values_max:
         raise too_many_values(_BODY, values_max)
@@ -162,8 +165,8 @@ def _check_custom_schema(
     # `normalize` prunes and defaults `content`, and sets `schemaHash` so that this is not repeated later.
     problems = version.normalize(obj)
     if problems:
-        # Undo `normalize`, because this server's cached schema may be outdated. The store prunes the object
-        # when it is written.
+        # Undo `normalize`: this server's cached schema may be outdated, and would then drop valid fields.
+        # The object is pruned again when the store writes it.
         obj.content = original_content
         obj.schemaHash = 0
     # UNKNOWN is the reason for an unknown field. `violation()` gives a problem's field path and message.
@@ -209,7 +212,7 @@ def _from_tree(tree: Any, type_: BodyType) -> tuple[Any, list[TreePath]]:
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
     # `managedFields: []` asks to clear the managed fields, but protobuf cannot tell an empty list from a
     # missing one. So `with_explicit_reset` replaces it by `[{}]`, which means the same.
-    # With `null_items`, a null in a list is the zero value, as in Go.
+    # With `null_items`, a null in a list becomes an empty item, such as "" or 0, as in Kubernetes.
     decoded = decode(type_.message, with_explicit_reset(tree), null_items=True)
     unknown = [each for each in decoded.problems if each.reason == UNKNOWN]
     # The decoder reports only a limited number of problems, so unknown fields may hide real errors. To find

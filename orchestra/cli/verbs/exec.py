@@ -1,7 +1,8 @@
 """Implements `orchestra exec`, which runs a command in a container, like `kubectl exec`.
 
 Without --stdin and --tty, it talks to the server on a blocking socket (`session.blocking_reader`), because
-importing asyncio would slow down the start. With either flag, and on Windows, it uses an event loop.
+importing asyncio would slow down the start. `_exec` then never suspends, so it needs no event loop. With
+either flag, and on Windows, the command uses an event loop.
 """
 
 from orchestra.base.errors import UsageError
@@ -20,11 +21,11 @@ async def _exec(session: Session) -> int:
         raise UsageError("exec [POD] [COMMAND] is not supported: use exec [POD] -- [COMMAND]")
     if not session.arguments:
         raise UsageError("pod, type/name must be specified")
-    # These are the words after `--`.
+    # The trailing arguments are the words after `--`.
     if not session.trailing_arguments:
         raise UsageError("you must specify at least one command for the container")
     # For TYPE/NAME, this picks one pod of that workload or Service.
-    pod, _ = await pod_named(session, session.arguments[0])
+    pod, _named_object = await pod_named(session, session.arguments[0])
     container = container_named(session, pod, options.container)
     if session.blocking_reader is not None:
         exit_code = session.blocking_reader.run_command(
@@ -93,7 +94,8 @@ COMMANDS = (
         _exec,
         # Accepts `-- COMMAND`.
         takes_command=True,
-        # If this function returns true, `_exec` gets a `session.blocking_reader` and no event loop.
+        # If the function returns true, `_exec` is first tried with a `session.blocking_reader`. The keyword
+        # is named after the usual case, a command such as `get pods`.
         is_short_read=_can_run_without_event_loop,
     ),
 )

@@ -24,7 +24,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 # The most problems that an overview returns. Only the first _EXPLAINED_MAX get their chain of causes.
 _PROBLEMS_MAX: Final = 200
 _EXPLAINED_MAX: Final = 20
-# The pseudo-kind under which the overview groups the static pods of one name. No object has this kind.
+# The overview reports static pods with the same name on different nodes as one subject of this made-up kind.
 _STATIC_PODS: Final = "StaticPods"
 
 
@@ -36,7 +36,8 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         # This happens during a leader election, for example. The doctor still prints its other findings.
         on_skipped(f"applications and sites ({error.message})")
         return []
-    # `hidden` has the resources that RBAC forbids the user to list. Try again within the user's namespace.
+    # `hidden` names the resources that RBAC forbids the user to list. A user who may not list the pods of
+    # all namespaces may still be allowed to list those of the current namespace.
     if "pods" in summary.hidden:
         namespace = session.settings.namespace
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX)

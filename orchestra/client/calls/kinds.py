@@ -1,8 +1,9 @@
 """The methods of `Client` for API discovery, and the helpers that its calls need for custom resources.
 
-A master is an API server. A definition is a CustomResourceDefinition (CRD). An `Endpoint` is the gRPC channel
-to one master, and `endpoint.objects` is the gRPC stub with RPCs such as Get and Kinds. `write` tells the
-connection that a call changes something, so that it is not retried if it may have been executed.
+A master is an API server. A definition is a CustomResourceDefinition (CRD), and a custom kind is the kind
+that a CRD defines. An `Endpoint` is the gRPC channel to one master, and `endpoint.objects` is the gRPC stub
+with RPCs such as Get and Kinds. `write` tells the connection that a call changes something, so that it is not
+retried if it may have been executed.
 """
 
 import asyncio
@@ -110,7 +111,7 @@ class KindCalls:
                 await asyncio.sleep(backoff.next_ms() / 1000)
         self._definitions.pop((api_version, kind), None)
         if problem:
-            # The error's `kind` is the missing resource, as PLURAL.GROUP. That is also the CRD's name.
+            # Despite its name, `kind` takes the missing resource as PLURAL.GROUP, which is the CRD's name.
             raise NotFound(f'the definition "{name}" is not established: {problem}', kind=name)
 
     async def _naming_conflict(self, name: str) -> str:

@@ -1,7 +1,7 @@
 """Waits until an applied object is ready.
 
-Its callers are `orchestra apply --wait`, the benchmarks, and `orchestra up`, which runs manifests in a
-cluster on this machine.
+Its callers are `orchestra apply --wait`, the benchmarks, and `orchestra up`, which starts a cluster on this
+machine and applies manifests to it.
 """
 
 import asyncio
@@ -45,7 +45,8 @@ async def wait_for_object(
 ) -> None:
     """Waits until replicas are available, a pod is ready, a Job is complete, or a Service has an endpoint.
 
-    `show` gets transient progress lines, and `say` gets messages that should stay on the screen.
+    It returns at once for other kinds, and for a Service without a selector. `show` gets transient progress
+    lines, and `say` gets messages that should stay on the screen.
 
     Raises: OrchestraError after `seconds`, by default ROLLOUT_SECONDS. The timeout starts again whenever an
     image pull in the object's namespace receives more bytes.
@@ -72,10 +73,10 @@ async def wait_for_object(
 
     def is_service_ready(slices: "Mapping[str, discovery.EndpointSlice]") -> bool:
         show(f"{label}: waiting for a ready endpoint")
+        # Orchestra can scale an idle workload to zero, and up again when a client connects. If a slice
+        # belongs to such a workload (`service_may_sleep`), its Service is ready even without endpoints.
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
-            # Orchestra can scale an idle workload to zero, and up again when a client connects. If the slice
-            # belongs to such a workload (`service_may_sleep`), its Service is ready even without endpoints.
             and (
                 any(it.conditions.ready for it in each.endpoints)
                 or (service_may_sleep([each]) and not each.endpoints)

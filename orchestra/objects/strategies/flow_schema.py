@@ -112,8 +112,8 @@ def _validate_rule(errors: FieldErrors, rule: flowcontrol.PolicyRulesWithSubject
             errors, f"{item_path}.namespaces", resource_rule.namespaces, what="namespaces", detail=detail
         ):
             for name_path, name in with_paths(f"{item_path}.namespaces", resource_rule.namespaces):
-                # Kubernetes reports this error at the path `namespace`, so REST clients get that path. The
-                # `orchestra` command gets `namespaces[i]`, with which it finds the line in the manifest.
+                # REST clients see this error at the path `namespace`, as in Kubernetes. The `orchestra`
+                # command gets the real path, `namespaces[i]`, to show the user the line in the manifest.
                 errors.with_kubernetes_path(name_path, f"{item_path}.namespace").check(
                     name_path, name, names.dns_label
                 )

@@ -1,8 +1,8 @@
 """Parses the bytes of a manifest, a patch or a similar file into documents, whether it is YAML or JSON.
 
 Time and memory are bounded for any input. Its size is checked before parsing. During parsing, a `Budget`
-limits two things: the number of values in each document (`values` counts down), and the data that YAML
-aliases (`*name`) expand to, as in a "billion laughs" attack (`is_used_up` is true past that limit).
+limits the number of values in each document: `budget.values` is how many more are allowed. It also limits the
+data that YAML aliases (`*name`) expand to, as in a "billion laughs" attack: `is_used_up` is true beyond that.
 
 A `Document` has its syntax errors (`problems`), and the `root` of its tree of values. The root is None if the
 document cannot be parsed at all.
@@ -49,7 +49,7 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
 
 
 def read_value(data: bytes, duplicates: list[TreeProblem] | None = None) -> Any:
-    """Parses a text with a single document, such as a patch. Returns its value, or None if it is empty.
+    """Parses a single document, such as a patch. Returns its value, or None if the text has no document.
 
     If the list `duplicates` is given, duplicate keys are appended to it instead of being errors.
     Raises: Unreadable with the first problem.

@@ -39,8 +39,8 @@ _SPARE_PROFILES: Final = 8
 
 # The number of a pod, and "ingress" or "egress".
 _PodDirection = tuple[int, str]
-# A changed cell: the number of a class, with its allowed ports before and after. None means no ports.
-_Cell = tuple[int, Ports | None, Ports | None]
+# The number of a class, with its allowed ports before and after. None means no ports.
+_CellChange = tuple[int, Ports | None, Ports | None]
 
 
 class DesiredTableState(NamedTuple):
@@ -48,12 +48,12 @@ class DesiredTableState(NamedTuple):
 
     # All pods that a policy selects, by their numbers.
     pods: Mapping[int, PodPolicies]
-    # For each address whose groups have changed, the groups that it is now in. The first state that a model
-    # receives must list all addresses.
+    # For each address whose groups have changed, the set of the groups that it is now in. The first state
+    # that a model receives must list all addresses.
     peers: Mapping[str, AddressClass]
     # The address ranges of each rule's ipBlocks, such as "10.0.0.0-10.0.0.255,10.2.0.0-10.2.0.9", mapped to
-    # the namespace of a policy with that rule. If the ranges overlap more often than `classes.OVERLAPS_MAX`
-    # allows, all ranges of the namespace that has the most entries here are left out of the table.
+    # the namespace of a policy with that rule. The overlaps between ranges are limited (`OVERLAPS_MAX` in
+    # classes.py). Over that limit, the table omits all ranges of the namespace with the most entries here.
     ranges: Mapping[str, str]
     # Differs from the previous state's version whenever a policy has changed.
     version: int
@@ -74,8 +74,8 @@ class PolicyTableModel:
         self._rows: dict[_PodDirection, Row] = {}
         # The number of each set of ports that some profile has. These are the sets in the kernel.
         self._numbers: dict[Ports, int] = {ALL_TRAFFIC: table.ALL_PORTS}
-        # Candidates for the numbers of new sets of ports. `ports_number` turns a count into a number whose
-        # four bytes are a palindrome, because versions of nft differ in the byte order that they use for it.
+        # Candidates for the numbers of new sets of ports. Versions of nft disagree on the byte order of these
+        # numbers, so `ports_number` turns a counter into four bytes that read the same in both orders.
         self._next_numbers = map(table.ports_number, cycle(range(1, 0xFFFF)))
         # By pod number, a message that names the limit which the pod's policies exceed. Such a pod is allowed
         # nothing in the direction that exceeds it.
@@ -157,7 +157,7 @@ class PolicyTableModel:
             self._profiles[key] = profile
         return {pod_direction: self._profiles[key] for pod_direction, key in keys.items()}
 
-    def _number_ports(self, cells: Iterable[_Cell]) -> list[SetChange]:
+    def _number_ports(self, cells: Iterable[_CellChange]) -> list[SetChange]:
         """Numbers the sets of ports that profiles now have, and returns the changes of their elements.
 
         A set that replaces another in a cell inherits its number, so that only the difference must be
@@ -183,7 +183,7 @@ class PolicyTableModel:
         return changes
 
     def _cell_changes(
-        self, pod: int, direction: str, cells: list[_Cell], before: Mapping[Ports, int]
+        self, pod: int, direction: str, cells: list[_CellChange], before: Mapping[Ports, int]
     ) -> Iterator[SetChange]:
         """Yields the changes of the map from (class, pod's device) to the number of a set of ports."""
         device = table.device_key(self._names.pod_device(pod))
@@ -218,12 +218,12 @@ class PolicyTableModel:
 
 def _changed_cells(
     before: Mapping[_PodDirection, Row], after: Mapping[_PodDirection, Row]
-) -> dict[_PodDirection, list[_Cell]]:
+) -> dict[_PodDirection, list[_CellChange]]:
     """Returns the cells that may differ, for each row that has been replaced."""
-    changed: dict[_PodDirection, list[_Cell]] = {}
+    changed: dict[_PodDirection, list[_CellChange]] = {}
     empty_row: Row = {}
     # The pods of a profile share their row objects, so each difference is computed once, keyed by their ids.
-    differences: dict[tuple[int, int], list[_Cell]] = {}
+    differences: dict[tuple[int, int], list[_CellChange]] = {}
     for key in before.keys() | after.keys():
         old = before.get(key, empty_row)
         new = after.get(key, empty_row)

@@ -1,7 +1,7 @@
 """Creates and checks the paths of hostPath volumes, and checks that containers can mount a path of the node.
 
-`is_host_root` says whether the node agent is root on the machine, and not only in a user namespace. Any other
-agent is "rootless".
+`is_host_root` says whether the node agent is root on the machine. An agent that is not root, or is root only
+in a user namespace, is "rootless".
 
 Source: Kubernetes, "Volumes", hostPath.
 """
@@ -28,7 +28,7 @@ _CHECKS: Final[dict[str, tuple[Callable[[int], bool], str]]] = {
     "CharDevice": (stat.S_ISCHR, "a character device"),
     "BlockDevice": (stat.S_ISBLK, "a block device"),
 }
-# The types for which a missing directory is created. Container runtimes also do that if the type is empty.
+# The types for which a missing directory is created. The empty type is included, as in container runtimes.
 _MAKES_DIRECTORY: Final = ("DirectoryOrCreate", "")
 
 
@@ -58,9 +58,9 @@ def check_visible(path: Path, spawner_root: str) -> None:
     """Checks that containers will see the same folder at a path of the node as the agent does.
 
     Containers are started by a helper process, the spawner. Under a rootless agent, they inherit the mounts
-    of the spawner's mount namespace. That namespace may lack a disk that was mounted after its creation. Data
-    meant for that disk would then land on the parent file system. If the agent is root on the machine,
-    containers get the agent's own mounts, and there is nothing to check.
+    of the spawner's mount namespace. Unless the machine's mounts propagate into that namespace, it lacks a
+    disk that was mounted after its creation. Data meant for that disk would then land on the parent file
+    system. If the agent is root on the machine, containers get its own mounts, and there is nothing to check.
 
     `spawner_root` is the path at which the agent sees the "/" of that namespace, such as /proc/self/fd/7. It
     is "" if the spawner has no mount namespace of its own.

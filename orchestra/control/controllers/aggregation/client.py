@@ -2,7 +2,7 @@
 
 The garbage collector, the namespace controller and the autoscalers use it to list, watch, delete and scale
 such objects. Their schemas are unknown here, so only their metadata and their scale subresource are parsed.
-As in Kubernetes, requests are made as the user system:kube-aggregator, by sending the AS_AGGREGATOR headers.
+AS_AGGREGATOR has the headers, such as X-Remote-User, that identify the caller as system:kube-aggregator.
 
 `ExtensionClient` is the control plane's HTTPS client for such servers. Its `send` returns a whole response of
 at most `limit` bytes, and its `lines` yields a response line by line. An `ExtensionServer` is the address of
@@ -99,7 +99,7 @@ class AggregatedApiClient:
 
     def __init__(self, remote: ExtensionClient) -> None:
         self._remote = remote
-        # The servers that have recently timed out.
+        # Each server stays in this set for _FAIL_FAST_SECONDS.
         self._timed_out_servers: set[ExtensionServer] = set()
 
     async def kinds(self, api: apiregistration.APIService) -> tuple[RemoteKind, ...]:

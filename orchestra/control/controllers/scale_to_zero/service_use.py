@@ -1,9 +1,9 @@
 """Passes reports about the use of Services to the scale-to-zero controller, on the leading master.
 
 Orchestra can scale an idle workload to zero replicas. A use of its Service *wakes* it (scales it up again),
-and keeps a running workload from being scaled down. The node agent (the kubelet) reports a use when a client
-connects to the Service of a workload with zero replicas. That client waits until a pod is ready. The API
-server reports a use when it proxies a request or a stream.
+and keeps a running workload from being scaled down. The node agent (Orchestra's kubelet and kube-proxy)
+reports a use when a client connects to the Service of a workload with zero replicas. That client waits until
+a pod is ready. The API server reports a use when it proxies a request or a stream.
 
 The leading master is the one that runs the controllers. Its *hub* (`orchestra.control.agents.hub`) serves the
 sessions (gRPC streams) of the nodes' agents, and sends them *updates*: the changes of objects such as
@@ -23,7 +23,10 @@ from orchestra.pb import core
 
 
 class SurveyOutbox(Protocol):
-    """The queue of messages to one agent. A "survey" asks all agents how long Services have been idle."""
+    """The queue of messages to one agent.
+
+    In a "survey", the controller asks all agents how long Services have been idle.
+    """
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message."""
@@ -45,7 +48,8 @@ class ServiceUse:
         self._scale_to_zero_index = scale_to_zero_index
         # The hub sets this event when this master stops being the leader.
         self.closed = asyncio.Event()
-        # Provided by the hub. Returns, by node name, the agents that have applied their initial updates.
+        # Provided by the hub. Returns, by node name, the outboxes of the agents that have finished the
+        # initial sync of their session.
         self.agent_outboxes: Callable[[], Mapping[str, SurveyOutbox]] = dict
         # Provided by the hub. In a large cluster, the hub delays updates to limit their rate. This returns
         # the longest such delay, or 0. A survey waits until the agents have applied all earlier updates, so
@@ -58,7 +62,7 @@ class ServiceUse:
         self._open_requests: Counter[str] = Counter()
 
     def record_use(self, target: str) -> None:
-        """Wakes the target's workloads, and restarts their idle time."""
+        """Wakes the target's workloads, and resets their idle time to zero."""
         if self._scale_to_zero_index is not None:
             self._scale_to_zero_index.record_use(target)
 

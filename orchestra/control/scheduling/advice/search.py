@@ -5,8 +5,8 @@ node. Every combination of changes is checked by simulating the scheduler, so on
 reported.
 
 - The "subject" is the pod or workload that the user asks about. Its `source` is the API object, and its
-  `file` is the manifest that the object comes from, or "" if it comes from the cluster. Its pods are `placed`
-  (on a node), `waiting` (for a node) or `outdated` (of an old revision).
+  `file` is the manifest that the object comes from, or "" if it comes from the cluster. Its current pods are
+  `placed` (on a node) or `waiting` (for a node). The pods of its old revisions are `outdated`.
 - The "model" is a simulated copy of the cluster. Changes to it inside `with model.trial()` are undone at the
   end of the block.
 - The "stuck" pod is the first that gets no node.
@@ -143,7 +143,7 @@ class AdviceSearch:
     ) -> list[tuple[list[ProposedChange], list[str]]]:
         """Returns pairs of (changes, names of the resources whose requests to lower).
 
-        Each pair addresses all rejection reasons of one of the `nearest` nodes.
+        A pair addresses all rejection reasons of one `nearest` node, or waits for its terminating pods.
         """
         found: dict[tuple[str, ...], tuple[list[ProposedChange], list[str]]] = {}
         with self._model.trial():
@@ -190,8 +190,8 @@ class AdviceSearch:
                     subject = change.edit_subject(subject)
             if edits := [change.edit for change in changes if change.edit]:
                 subject = subject.edited(edits)
-            # A rough estimate, in units of the work for one node. A pod with PersistentVolumeClaims is
-            # assumed to cost one unit for each node.
+            # A rough estimate: a simulation costs 1 for each node, and 5 for each waiting pod. If the pods
+            # have PersistentVolumeClaims, each of them is assumed to cost 1 for each node instead.
             work_per_pod = len(model.nodes) if claim_names(self._pod) else 5
             self._work += len(model.nodes) + work_per_pod * len(subject.waiting)
             outcome = simulate(model, subject)
@@ -199,7 +199,7 @@ class AdviceSearch:
         return Advice(changes, outcome) if has_helped else None
 
     def _try_lower_requests(self, others: Sequence[ProposedChange], scarce: Sequence[str]) -> Advice | None:
-        """Tries the changes `others` together with lower requests of the `scarce` resources.
+        """Tries the changes `others` with lower requests of `scarce`, the resources that a node lacks.
 
         It first tries the lowest possible caps, to see how many pods can be placed. Then it raises each cap
         as far as it can while that many pods are still placed.
@@ -312,7 +312,7 @@ class AdviceSearch:
     def _try_new_nodes(self, others: Sequence[ProposedChange], like: str) -> Advice | None:
         """Finds the fewest new nodes that help. They are like the node `like`, but fit the pod."""
         if self._subject.order is ReplacementOrder.BY_NODE:
-            # Only a DaemonSet replaces its pods node by node, and new nodes do not help its pod.
+            # The subject is a DaemonSet. Its stuck pod needs one specific node, so new nodes cannot help.
             return None
         template_node = self._model.nodes[like]
         allocatable = amounts_of(template_node.status.allocatable)

@@ -2,8 +2,8 @@
 
 The scheduler plugins InterPodAffinity and PodTopologySpread evaluate the parsed rules.
 
-NOTHING is the selector that never matches, whatever the labels are, and `selector.nothing` is true for it. It
-stands for a LabelSelector that is unset or invalid.
+NOTHING is the selector that never matches. It stands for a LabelSelector that is unset or invalid.
+The boolean `selector.nothing` says whether a selector is such a never-matching one.
 
 A rule's "scope" is the set of pods that it selects, by labels and namespaces. To avoid testing every pod
 against every scope, `topology_counts.py` indexes both by "tags": a pod can be in a scope only if the two
@@ -107,7 +107,7 @@ class SpreadConstraint(NamedTuple):
 class PlacementRules:
     """All inter-pod rules of one pod."""
 
-    # The input from which the rules were parsed. Equality and hashing use only this field, for speed.
+    # The serialized input that the rules come from. Equality and hashing use only this field, for speed.
     source: Hashable = None
     terms: tuple[AffinityTerm, ...] = field(default=(), compare=False)
     spreads: tuple[SpreadConstraint, ...] = field(default=(), compare=False)

@@ -22,7 +22,7 @@ from orchestra.objects.cel.values import Opaque, format_for_error
 IP: Final = CelType("opaque", "net.IP")
 CIDR: Final = CelType("opaque", "net.CIDR")
 
-# Longer than any valid address, so cutting a string to this length only limits the work of parsing it.
+# Longer than any accepted address, so cutting a string to this length only limits the work of parsing it.
 _LENGTH_MAX: Final = 64
 _PREFIX_LENGTH: Final = re.compile(r"0|[1-9][0-9]{0,2}")
 
@@ -106,9 +106,10 @@ def _cidr_from_string(text: str) -> Cidr:
 # returns whether the string parses.
 _cel_ip: Final = as_cel_parser(_ip_from_string)
 _cel_cidr: Final = as_cel_parser(_cidr_from_string)
-# Each entry has the CEL name, the parameter types, the result type and the implementation. That receives the
-# state of the current evaluation (`run` or `_`), and then the CEL arguments. An optional last item computes
-# the call's cost from the CEL arguments, for the expression's cost limit. Scanning 10 characters costs 1.
+# Each entry has the CEL name, the parameter types, the result type and the implementation. An implementation
+# receives the state of the current evaluation (`run` or `_`), and then the CEL arguments. An optional last
+# item computes the call's cost from the CEL arguments, for the expression's cost limit. Scanning 10
+# characters costs 1.
 OVERLOADS: Final = (
     function("ip", (STRING,), IP, _cel_ip, first_argument_scan_cost),
     function("isIP", (STRING,), BOOL, as_cel_predicate(_ip_from_string), first_argument_scan_cost),

@@ -2,9 +2,9 @@
 
 Source: Kubernetes, validateObjectFieldSelector and validateContainerResourceFieldSelector.
 
-Errors that are reported through `errors.lenient` are for values that Orchestra 0.4.0 accepted. The REST API
-rejects such an object, as Kubernetes does. Orchestra's own gRPC API stores it and returns a warning, so that
-existing manifests keep working.
+`errors.lenient` reports a value that Kubernetes rejects, but that an earlier release of Orchestra (0.4.0)
+accepted. The REST API rejects such an object too. Orchestra's own gRPC API stores it and returns a warning,
+so that existing manifests keep working.
 """
 
 import re

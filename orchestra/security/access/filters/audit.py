@@ -75,7 +75,7 @@ class AuditLog:
         self.level = settings.level if settings.path else NONE
 
     def wants(self, attributes: Attributes) -> bool:
-        """Whether the current level records this request if it is allowed."""
+        """Whether to record a request that was allowed. For a denied one, callers skip this check."""
         if self.level != CHANGES:
             return self.level != NONE
         if attributes.verb in READ_VERBS:

@@ -6,17 +6,17 @@ its results. There are two levels of probing:
 
 - Routine probes go to a few paths each second, round-robin. While all paths work, that is a few packets a
   second, however many nodes there are.
-- A path that loses a routine probe becomes a suspect. Its diagnosis takes samples, each the result of about
-  two seconds of small and large probes, until the path is healthy again or its fault is known. A sample is
-  "silent" if no probe over the current route got a reply. A suspect that is not healthy is diagnosed again
-  later.
+- A path that loses a routine probe becomes a suspect. Its diagnosis takes samples until the path is healthy
+  again or its fault is known. A sample is the result of about two seconds of probes: small and large ones
+  over the current route, and others through the tunnel and to the node's own address. It is "silent" if no
+  small probe over the current route got a reply. A suspect that is not healthy is diagnosed again later.
 
 A diagnosis can result in a route override: a smaller MTU, or the VXLAN tunnel instead of a direct route. The
 node that switches to the tunnel asks the other node, through the tunnel, to do the same.
 
-In a `PeerPath`, `mtu` is the full MTU: that of the network device through which the path's packets leave.
-`can_route_directly` says whether a direct route is possible and allowed. If not, the path uses the tunnel.
-`prober.forget` makes the prober ignore later replies to the given probes.
+A `PeerPath` describes one path. Its `mtu` is the full MTU: that of the network device through which its
+packets leave. `can_route_directly` is false if a direct route is impossible or not allowed. The path then
+always uses the tunnel. `prober.forget` makes the prober ignore later replies to the given probes.
 """
 
 import asyncio
@@ -53,9 +53,9 @@ _TUNNELS_TO_GENERALIZE: Final = 3
 _SILENT_SAMPLES_TO_RESET: Final = 4
 # The request to use the tunnel gets no reply, so it is sent this many times.
 _TUNNEL_REQUEST_REPEATS: Final = 3
-# A node is "send-only" if its probes arrive here, but none of our packets reach it. That can be seen only
-# briefly: our ARP replies do not reach it either, so its probes stop when its ARP cache expires. The node
-# therefore counts as send-only for this long after it was last seen to be.
+# Another node is "send-only" if its probes arrive here, but none of our packets reach it. It does not get our
+# ARP replies either, so it can no longer send to us once our entry in its ARP cache expires. The symptom is
+# therefore brief, and the node counts as send-only for this long after the symptom was last seen.
 _SEND_ONLY_SECONDS: Final = 600.0
 
 
@@ -97,7 +97,7 @@ class PathChecks:
         self._is_ready = is_ready
         self._on_change = on_change
         self._rng = rng
-        # The prober numbers its probes, to match replies to them. It calls these numbers tokens.
+        # The prober matches replies to probes by a number in each probe, which starts at `first_token`.
         self.prober = PathProber(first_token=rng.getrandbits(32), on_tunnel_request=self._use_tunnel)
         # In all of these collections, a path is identified by the pod CIDR that it leads to.
         # The overrides that the routes should have. A path that needs none has no entry.
