@@ -16,7 +16,7 @@ from typing import Final
 
 # Work on data whose `estimate_work_bytes` is higher than this runs in a worker thread.
 OFFLOAD_THRESHOLD_BYTES: Final = 32 << 10
-# Bytes that indicate the start of a value: protobuf's tags and lengths, which are small numbers, and JSON's
+# Bytes that probably start a value: numbers below 32, as many of protobuf's tags and lengths are, and JSON's
 # punctuation.
 _VALUE_MARKS: Final = bytes(range(32)) + b",[{"
 # Each of those marks counts as this many bytes of text. So about 750 protobuf values (two marks each) reach

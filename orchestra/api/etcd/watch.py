@@ -1,4 +1,4 @@
-"""etcd's Watch service, which multiplexes many watches on one bidirectional gRPC stream.
+"""Orchestra's implementation of etcd's Watch service, which multiplexes many watches on one gRPC stream.
 
 Each stream has two tasks. One reads the client's requests, and creates and cancels watches. The other writes
 all responses, going round-robin through the watches that have events. A watch is only a position in the
@@ -57,7 +57,7 @@ class Rng(Protocol):
 class WatchService:
     """Implements the Watch service. All its streams share one cache of encoded events.
 
-    `backend.store` is this server's replica of the key-value store, with the history of its keys.
+    `backend.store` is this server's replica of Orchestra's own key-value store, which takes etcd's place.
     """
 
     def __init__(
@@ -221,8 +221,8 @@ class _WatchStream:
         reason = ""
         # Unlike etcd, this server applies Kubernetes RBAC to the keys of Kubernetes objects. A namespace can
         # be deleted and created again, and permission for the new one must not expose the old one's history.
-        # If the watch would do that, `first_readable` is the revision that created the new namespace, and the
-        # watch is cancelled as if all older revisions were compacted. Otherwise it is 0.
+        # If the start revision is too old for that reason, `first_readable` is the revision that created the
+        # new namespace, and the watch is cancelled as if all older ones were compacted. Otherwise it is 0.
         first_readable = 0
         if request.range_end not in (b"", _FROM_KEY) and key >= request.range_end:
             reason = WATCH_RANGE_EMPTY
@@ -230,8 +230,8 @@ class _WatchStream:
             reason = WATCH_DUPLICATE_ID
         else:
             try:
-                # CALLER is a context variable with the authenticated client of this call.
                 permission = right_to("watch", key, request.range_end)
+                # CALLER is a context variable with the authenticated client of this call.
                 await CALLER.get().require(permission)
                 first_readable = await first_readable_revision(
                     self._store, permission, request.start_revision
@@ -262,11 +262,11 @@ class _WatchStream:
             )
             return
         start = request.start_revision
-        # NEVER_COMPACTED is -1, which is etcd's compact revision before its first compaction (ours is 0).
-        # Until then, etcd accepts -1 as a start revision and treats it like 0, "from now on". Do the same.
+        # Before its first compaction, etcd's compact revision is -1 (NEVER_COMPACTED), and it treats a start
+        # revision of -1 like 0, "from now on". Do the same. Our store's `compact_revision` is 0 until then.
         if start == NEVER_COMPACTED and not self._store.machine.compact_revision:
             start = 0
-        # Always ask for prev_kv, so that watches of the same keys get the same batches from the store. The
+        # Always ask for prev_kv, so that watches of the same keys can share the store's cached batches. The
         # encoder omits it for the watches that do not want it. The store calls `ready` when the watch has a
         # batch to take.
         watch.history = self._store.watch(

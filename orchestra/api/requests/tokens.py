@@ -1,7 +1,7 @@
-"""Issues ServiceAccount tokens, for TokenRequests in the gRPC and REST APIs and for the pods of nodes.
+"""Issues ServiceAccount tokens: for TokenRequests in the gRPC and REST APIs, and for mounting in pods.
 
-The signing keys come from the `Gate`, which is the master's access control. Its `keys.trust` lists the
-cluster's certificate authorities, oldest first, and its `keys.keyring` has the private keys. Its
+The signing keys come from the `Gate`, the access control of a master (control plane server). Its `keys.trust`
+lists the cluster's certificate authorities, oldest first, and its `keys.keyring` has the private keys. Its
 `credential_cache` has the *credentials*: stored records, each with an ID, of the certificates and tokens with
 which nodes and users authenticate. A ServiceAccount token can be bound to an object, and is then valid only
 while that object exists.
@@ -30,8 +30,8 @@ from orchestra.store.objects.admission.attributes import ObjectType
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
-# The lifetime of a token that is mounted in a pod. As in Kubernetes, the file gets a new token long before
-# the old one expires, but some programs read it only once. Deleting the pod invalidates the token early.
+# The lifetime of a token that is mounted in a pod. As in Kubernetes, the token in the file is replaced long
+# before it expires, but some programs read it only once. Deleting the pod invalidates the token early.
 MOUNTED_SECONDS: Final = 365 * 86400
 # The kinds that a token can be bound to.
 BOUND_KINDS: Final = (POD, SECRET, NODE)
@@ -145,8 +145,8 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
     # This is the user system:node:NAME, against which admission rules are matched.
     author = authors.node_author(caller.user.node)
     # The token must record the ID of the credential that the node has used. `caller.credential` is that ID,
-    # but is empty if another master has relayed the call. In that case the ID is known only if the node has
-    # exactly one credential.
+    # but is empty if the agent is connected to another master, which forwards its call to the leader. In that
+    # case the ID is known only if the node has exactly one credential.
     credential_ids = (
         (caller.credential,) if caller.credential else gate.credential_cache.by_node.get(node, ())
     )
@@ -166,14 +166,16 @@ def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -
             return b""
         account_name = account_of(pod)
         account = accounts.get(namespace, account_name)
-        host = nodes.get("", node)
-        if account is None or host is None:
+        node_object = nodes.get("", node)
+        if account is None or node_object is None:
             return b""
         # An admission webhook or policy may have to review the TokenRequest.
         dispatcher = objects.review_dispatcher
         if dispatcher.wants_subresource(SERVICE_ACCOUNT, "token", namespace, account_name, author):
             return b""
-        token, _ = signed_token(gate, account, (), MOUNTED_SECONDS, bound=pod, node=host, holder=holder)
+        token, _ = signed_token(
+            gate, account, (), MOUNTED_SECONDS, bound=pod, node=node_object, holder=holder
+        )
         return token.encode()
 
     return first_token

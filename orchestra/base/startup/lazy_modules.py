@@ -58,22 +58,22 @@ def _defer(spec: ModuleSpec, preset_attributes: dict[str, str]) -> None:
     # must wait until the module's code has run to its end. The lock is from `_thread`, because importing
     # `threading` would slow down the start of the command-line client.
     lock = RLock()
-    has_begun = False
+    is_loading_or_loaded = False
 
     def find_attribute(name: str) -> object:
         """Serves as the module's `__getattr__`. Source: PEP 562."""
-        nonlocal has_begun
+        nonlocal is_loading_or_loaded
         submodule = f"{spec.name}.{name}"
         if is_package and name.isidentifier() and find_spec(submodule) is not None:
             return import_module(submodule)
         with lock:
-            if not has_begun:
-                has_begun = True
+            if not is_loading_or_loaded:
+                is_loading_or_loaded = True
                 try:
                     loader.exec_module(module)
                 except BaseException:
                     # The cause may be temporary, such as a lack of file descriptors, so the next use retries.
-                    has_begun = False
+                    is_loading_or_loaded = False
                     raise
         if name in vars(module):
             return vars(module)[name]

@@ -65,7 +65,7 @@ async def renew_entries(cluster: KnownCluster, credentials: Credentials, report:
                 if await _is_current(old, client, masters):
                     continue
                 built = await build_entries(client, credentials, masters, old.name, origin, report)
-            # With `use=False`, the file's current-context stays as it is. The result is notes for the user.
+            # `use=False` leaves the file's current-context as it is.
             remarks = merge_into(file, built.entries, use=False)
         except OrchestraError as error:
             report(f'warning: the context "{old.name}" in {file} may be that of an earlier cluster: {error}')
@@ -85,7 +85,7 @@ def warn_of_stopped_cluster(cluster: KnownCluster, report: Reporter) -> None:
         current = current_context(file)
         for entries in read_orchestra_entries(file):
             master = entries.origin.local_master if entries.origin else ""
-            # Both addresses are tried, because the entries' server may be a proxy in front of the master.
+            # Both addresses are tried, because the entries' server may be a load balancer for the masters.
             if entries.name == current and master and _refuses_connections(_server(entries), master):
                 report(
                     f'warning: kubectl uses the context "{current}", whose cluster at {master} does not run. '
@@ -165,8 +165,8 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
     """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
     profile = saved_profiles().get(_profile_path(entries))
     if (await client.whoami()).name == UNSECURED.name:
-        # UNSECURED is the user of callers in a cluster without access control, which serves plain HTTP.
-        # Entries that were written for an earlier cluster with TLS do not fit it.
+        # The cluster runs without access control, and so serves plain HTTP. Entries that were written for an
+        # earlier cluster with TLS do not fit it.
         if profile:
             # kubectl runs a credential plugin only over TLS, so the entries name a TLS proxy on this machine.
             # `own_key` is that proxy's TLS key. Only a profile for a plain HTTP cluster has one.
@@ -177,7 +177,7 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
         is_trusted = _trusts_one_of(entries, await client.authorities())
     # `cluster_address` is the address of a load balancer or virtual IP for the masters, or "".
     servers = {*masters, (await client.version()).cluster_address}
-    # `orchestra up` runs such a load balancer on this machine, and gives it a new port if its old one is
+    # The load balancer that `orchestra up` runs on this machine gets a new port if its old one is already
     # taken. The entries may then still name the old port.
     has_moved = not profile and is_loopback(_server(entries)) and _server(entries) not in servers
     # Entries without an origin (from Orchestra 0.5.0) are only checked for trust.
@@ -190,6 +190,7 @@ def _server(entries: Entries) -> str:
 
 
 def _trusts_one_of(entries: Entries, authorities: bytes) -> bool:
+    """Whether the entries trust any of the CA certificates in `authorities`, which is a PEM bundle."""
     trusted = b""
     # Damaged data counts as trusting no authority.
     with contextlib.suppress(ValueError):

@@ -114,7 +114,7 @@ def _missing_request_warning(target: ApiObject, spec: v2.HorizontalPodAutoscaler
 
 async def _autoscale(session: Session) -> int:
     spec = _spec_from_flags(session)
-    # `changes.report` prints a line for each object. With -o json or yaml, `finish` prints the objects.
+    # `changes.report` prints a line, or with -o json or yaml collects the object for `finish` to print.
     changes = ChangePrinter(session)
     # Fetches the objects that the command line names, including custom resources. The errors for those that
     # cannot be fetched are kept in `found.failures`, and raised at the end.

@@ -133,7 +133,7 @@ _RESOURCE_COMMANDS = {
     "rollout status", "rollout history", "rollout undo", "rollout pause", "rollout resume", "rollout restart",
     "set env", "set image", "set resources", "set selector", "set serviceaccount",
 }  # fmt: skip
-# Commands whose argument is the name of a master (a control plane server).
+# Commands whose argument is the name of a member of the Raft group, that is, of a control plane server.
 _MEMBER_COMMANDS = {"member remove", "member promote", "member move-leader"}
 # Commands and flags whose argument is a path.
 _FILE_COMMANDS = {"snapshot save", "snapshot status", "snapshot restore", "snapshot list", "snapshot keys"}
@@ -291,7 +291,7 @@ async def _resolve_kind(session: Session, word: str) -> Kind | None:
 
 
 async def _complete_member_names(session: Session, prefix: str) -> list[str]:
-    """Returns the names of the masters that begin with `prefix`."""
+    """Returns the names of the Raft members that begin with `prefix`."""
     try:
         answer = await session.client.members(timeout=_TIMEOUT_SECONDS)
     except OrchestraError:
@@ -330,7 +330,7 @@ COMMANDS = (
         summary="Print completions, for the completion scripts.",
         usage="-- WORD...",
         run=_print_completions,
-        # This puts the words after `--` into `session.trailing_arguments`, and not into `session.arguments`.
+        # As for `exec POD -- COMMAND`, the words after `--` go into `session.trailing_arguments`.
         takes_command=True,
     ),
 )

@@ -28,11 +28,13 @@ async def get_raw(session: Session) -> int:
             "use kubectl for other paths of the REST API: --raw takes only "
             "/api/v1/namespaces/NAMESPACE/(pods|services)/[SCHEME:]NAME[:PORT]/proxy/PATH"
         )
-    namespace, kind, target, path = parsed.groups()
+    namespace, resource, target, path = parsed.groups()
     timeout = session.options.request_timeout or TIMEOUT_S
-    response = await proxy_request(session.client, kind, namespace, target, path, timeout=timeout)
+    response = await proxy_request(session.client, resource, namespace, target, path, timeout=timeout)
     if response.status >= 300:
         detail = dict(response.headers).get("location") or response.body[:1000].decode(errors="replace")
-        raise OrchestraError(f"{kind}/{target} answered with status {response.status}: {detail.strip()!r}")
+        raise OrchestraError(
+            f"{resource}/{target} answered with status {response.status}: {detail.strip()!r}"
+        )
     ByteWriter(session.out).write(response.body)
     return 0

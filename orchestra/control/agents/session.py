@@ -53,7 +53,7 @@ class AgentSession:
         # same value, which tells it apart from another agent that uses the same node name.
         self.data_directory_id = data_directory_id(register)
         # Whether the spawner will call the leader after a crash of the agent, to confirm that the pods still
-        # run. If so, the leader waits briefly for that call before it considers the node lost.
+        # run. If so, the node stays Ready for a short time after the stream breaks, to wait for that call.
         self.attended = register.attended
         # The next five flags say which features the agent supports; older releases lack some of them.
         # Commands to list, pull and remove images.
@@ -65,7 +65,7 @@ class AgentSession:
         # The message NodeResources, which lists the Node's extended resources, and the directories whose free
         # disk space the agent should report. Only agents that support it set `disk_free_bytes`.
         self.follows_resources = register.HasField("disk_free_bytes")
-        # A slower "pace": the longer intervals between heartbeats and between pings that large clusters use.
+        # A slower "pace": large clusters use longer intervals between heartbeats and between keepalive pings.
         self.follows_pace = register.follows_pace
         # Signs the ServiceAccount token that is sent along with a new pod. The default produces no token.
         self.sign_pod_token: PodTokenSigner = no_token
@@ -102,8 +102,8 @@ class AgentSession:
         self.masters: tuple[str, ...] = ()
         self.pace = SMALL_CLUSTER_PACE
         # The last Receipt message to the agent: its id, and a hash of the resourceVersions of the node's
-        # pods. It confirms that the agent's pod reports are stored, and that it has been sent these versions.
-        # A new leader that computes the same hash need not send the pods again.
+        # pods. A Receipt confirms that the agent's pod reports are stored, and that the agent has been sent
+        # these versions. A new leader that computes the same hash need not send the pods again.
         self.receipt = 0, b""
         # The last explanation that the agent was sent of why its node has no pod CIDRs.
         self.why_no_cidrs = ""
@@ -112,20 +112,21 @@ class AgentSession:
         self.restarting_seconds: int | None = None
         # Like `attended`, but for an announced restart instead of a crash. It also comes from the Goodbye.
         self.spawner_calls = False
-        # Other agent processes that tried to register under this node's name, and were refused. It maps each
-        # one's `instance` to the monotonic time of its first attempt, in nanoseconds.
+        # Other agent processes that were refused because this one has the node's name. It maps each one's
+        # `instance` to the monotonic time of its first attempt, in nanoseconds. A later message from this
+        # session's agent proves that both processes are alive.
         self.competing_instances: dict[str, int] = {}
-        # The leader can ask the agent which masters it can connect to. The agent's answer sets this event.
+        # None until the leader asks the agent to test its connection to each master. The answer sets it.
         self.has_tried_masters: asyncio.Event | None = None
         self._is_over = False
         self._ended: asyncio.Event | None = None
 
     @property
     def is_agent_expected(self) -> bool:
-        """Whether the agent is probably still running although this session ends.
+        """Whether the agent process is probably still running although this session ends.
 
         Either it has opened a newer session already, or the stream broke on its way through a relaying
-        master. The leader then waits for the agent to reconnect.
+        master. The leader then waits for the agent to reconnect. It is False after an announced restart.
         """
         if self.restarting_seconds is not None:
             return False

@@ -15,6 +15,7 @@ from orchestra.master.processes.shared_state import CONTROLLERS, STORE
 # the first process that has. STORE is the parent process, which runs the key-value store (Orchestra's etcd).
 # CONTROLLERS is its child that runs the controllers and the scheduler.
 _SOURCE_PROCESS_BY_PREFIX: Final = {
+    # This is set when the controllers' process cannot read from the store.
     "orchestra_store_unavailable": CONTROLLERS,
     "orchestra_store_": STORE,
     "orchestra_raft_": STORE,

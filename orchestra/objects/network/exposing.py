@@ -5,7 +5,7 @@ these functions. Those two commands, the diagnostic command `orchestra doctor` a
 Ingress's routes, addresses, certificate problems and warning Events with them.
 
 Orchestra issues certificates itself for an Ingress with the annotation `orchestra.dev/certificate`, whose
-value names the issuer. It reports the status of each certificate in another annotation.
+value is an issuer or "auto". It reports the status of each certificate in another annotation.
 
 A rule's `http` field is `rule.ingressRuleValue.http` in protobuf, because Go has it in an embedded struct.
 """
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 # The labels of the Ingresses that the command `orchestra up` creates automatically.
 UP_LABELS: Final = {"app.kubernetes.io/managed-by": "orchestra-up"}
-# The longest name of a Secret.
+# The maximum length of a Secret's name.
 _NAME_MAX: Final = 253
 
 
@@ -74,8 +74,7 @@ def issuer_of(ingress: networking.Ingress, host: str) -> str:
 def failed_certificate(ingress: networking.Ingress, host: str) -> https.CertificateStatus | None:
     """Returns the status of a host's certificate if it reports a problem, and otherwise None.
 
-    A status is ignored if it is from the cluster's CA while the Ingress now requests another issuer, or the
-    reverse.
+    A status that is left over from before a switch between the cluster's CA and another issuer is ignored.
     """
     tls = tls_of(ingress, host)
     wants_cluster_ca = issuer_of(ingress, host) == https.CLUSTER

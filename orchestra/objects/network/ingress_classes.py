@@ -7,7 +7,7 @@ from typing import Final
 
 from orchestra.pb import networking
 
-# The name of the IngressClass that Orchestra comes with.
+# The name of Orchestra's built-in IngressClass.
 OWN_CLASS: Final = "orchestra"
 # The spec.controller by which any IngressClass selects the built-in ingress controller.
 CONTROLLER: Final = "orchestra.dev/ingress"

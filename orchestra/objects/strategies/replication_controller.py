@@ -32,7 +32,8 @@ DOCS = {
 class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]):
     """The strategy for ReplicationControllers. The selector and labels default to the template's labels."""
 
-    # As in Kubernetes, a delete through the REST API without a propagation policy leaves the pods running.
+    # As in Kubernetes, a delete without a propagation policy leaves the pods running. Orchestra's own gRPC
+    # API ignores this attribute.
     orphans_by_default = True
     docs = DOCS
 

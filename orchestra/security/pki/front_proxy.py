@@ -18,7 +18,7 @@ from orchestra.security.pki.keys import key_from_seed, load_private, new_key, pu
 _PURPOSE: Final = b"orchestra front proxy"
 
 
-def _signer(cluster_key: bytes) -> bytes:
+def _authority_key(cluster_key: bytes) -> bytes:
     """Derives the private key of the front proxy's CA."""
     secret = load_private(cluster_key).private_numbers().private_value.to_bytes(32)
     return key_from_seed(hmac.digest(secret, _PURPOSE, "sha256"))
@@ -28,11 +28,11 @@ def _signer(cluster_key: bytes) -> bytes:
 def front_proxy_authority(cluster_key: bytes) -> bytes:
     """Returns the certificate of the front proxy's CA. Every master computes the same bytes."""
     # The certificate is self-signed, and depends only on the key.
-    return reproducible_authority(_signer(cluster_key))
+    return reproducible_authority(_authority_key(cluster_key))
 
 
 @lru_cache(2)
 def front_proxy_client(name: str, cluster_key: bytes) -> tuple[bytes, bytes]:
     """Returns a front proxy client certificate for `name`, and its new key, which only this process has."""
     key = new_key()
-    return issue_certificate(name, public_key_of(key), _signer(cluster_key)), key
+    return issue_certificate(name, public_key_of(key), _authority_key(cluster_key)), key

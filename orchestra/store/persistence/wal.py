@@ -93,7 +93,7 @@ class Wal:
         self._file: WritableFile | None = None
         # Set after a failure that leaves the file's contents unknown. All later appends raise it.
         self._failure: str | None = None
-        # The segment for which `end_segment` was last called. No more records are appended to it.
+        # The segment that `end_segment` last closed to further records, although it may not be full.
         self._ended: _Segment | None = None
         # The index of the newest record.
         self.last_index = 0
@@ -160,8 +160,8 @@ class Wal:
         self._identity.check(path, header, MAGIC)
         if header.first_index != int(name.removesuffix(".wal"), 16):
             raise Damaged(path, 0, "the file has been renamed", "Rename it back.")
-        # The first record follows the file's header. Read its fixed-size prefix ("head") first, which says
-        # how long the rest is. `bytes_after_head` returns None for an invalid prefix.
+        # The first record follows the file's header. Each record begins with a prefix of HEAD_BYTES, which
+        # says how long the rest is. `bytes_after_head` returns None for an invalid prefix.
         record_head = self._disk.read(path, HEADER_BYTES, HEAD_BYTES)
         rest = self._disk.read(path, HEADER_BYTES + HEAD_BYTES, bytes_after_head(record_head) or 0)
         record = next(RecordReader(record_head + rest, offset=0, first_index=header.first_index), None)
@@ -291,7 +291,7 @@ class Wal:
                 raise self._fail("allocating space", segment.path, error) from error
 
     def _undo_write(self, segment: _Segment, file: WritableFile, error: OSError) -> None:
-        """Undoes a write that failed for lack of space. Any other failure is final."""
+        """Undoes a write that failed for lack of space. Raises DiskFailed for any other `error`."""
         if error.errno not in NO_SPACE_ERRNOS:
             raise self._fail("write", segment.path, error) from error
         try:

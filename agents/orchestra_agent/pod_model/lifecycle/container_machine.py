@@ -15,8 +15,8 @@ whole pod is. A graceful stop passes through PRE_STOP (its hook runs), SIGNAL_QU
 other containers to exit) and STOPPING (it has been sent a signal).
 
 A pod has a `Stage`. Unlike in Kubernetes, a deleted pod is first DRAINING: its containers keep running until
-no node routes new connections to it. It is STOPPING while they are stopped, and CLOSING while its sandbox is
-removed. It is RESTARTING while a RestartAllContainers rule kills and restarts all its containers.
+no node routes new connections to it. Then follow Stage.STOPPING, while they are stopped, and CLOSING, while
+its sandbox is removed. A pod is RESTARTING while a RestartAllContainers rule restarts all its containers.
 """
 
 from collections.abc import Callable
@@ -117,7 +117,7 @@ class ContainerMachine:
         if not container.start_blocked:
             container.message = ""
         # `plan.target` is an ephemeral container's targetContainerName. If that container is running, the
-        # ephemeral container joins its PID namespace.
+        # ephemeral container joins the PID namespace of its current run, such as "web/2".
         target = self._pod.container(container.plan.target) if container.plan.target else None
         target_run = f"{target.plan.name}/{target.run}" if target is not None and target.is_running else ""
         self._output.append(StartContainer(container.plan.name, container.run, target_run))
@@ -138,10 +138,10 @@ class ContainerMachine:
         container.started_ns = event.at_ns
         # The uid, the gid and the supplementary groups of the process.
         container.user = event.user
-        # Probe delays and the back-off reset count from here, not from the request to start.
+        # Probe delays, and the run time that resets the back-off, are measured from the actual start.
         container.run_began_ns = now.monotonic_ns
         container.start_blocked = False
-        # `termination` is the most recent exit. With a new run it becomes the status's `lastState`.
+        # The previous run's exit moves from the status's `state` to its `lastState`.
         if container.termination is not None:
             container.last_termination, container.termination = container.termination, None
         self._record(container, "Normal", "Started", f"Started container {container.plan.name}")
@@ -273,7 +273,7 @@ class ContainerMachine:
             # With any other exit code, the main process survived the OOM kill of a child and exited by
             # itself.
             reason = "OOMKilled"
-        # The user comes from the exit too, since an exit can arrive before Started does.
+        # Exited repeats the process's uid and groups, because it can arrive before Started does.
         container.user = event.user or container.user
         started_ns = container.started_ns or event.started_ns or event.at_ns
         termination = Termination(
@@ -406,8 +406,8 @@ class ContainerMachine:
     def keeps_readiness(self, container: ContainerState) -> bool:
         """Whether a stopping container stays ready until it exits or fails its readiness probe.
 
-        This is the case while its pod is being deleted, as with the kubelet. The pod's endpoint then stays
-        `serving`, so a Service that has no other ready pod can still send connections to it.
+        This is the case while its pod is being deleted, as with the kubelet. The pod then stays `serving` in
+        EndpointSlices, so a Service that has no other ready pod can still send connections to it.
         """
         pod = self._pod
         # `failure` is set if the whole pod has failed, for example by activeDeadlineSeconds or an eviction.

@@ -45,7 +45,7 @@ class Http1Handover(asyncio.Protocol):
 
     async def _hand_over(self) -> None:
         try:
-            # Keeps the import below from loading aiohttp's client, which is slow and not needed here.
+            # Keeps the import below from loading aiohttp's client, which would only make it slower.
             defer_aiohttp_client()
             module = await import_in_thread(f"{__package__}.http1")
         except (ImportError, OSError) as error:
@@ -55,7 +55,7 @@ class Http1Handover(asyncio.Protocol):
         if self._transport.is_closing():
             return
         server = self._server
-        # All HTTP/1 connections share one Http1Server, which passes their requests to the handler `web`.
+        # All HTTP/1 connections share one Http1Server. `server.web` handles the requests that are not gRPC.
         server.http1 = server.http1 or module.Http1Server(server, server.web)
         self._inner = inner = server.http1.protocol(self.origin)
         inner.connection_made(self._transport)
@@ -64,7 +64,7 @@ class Http1Handover(asyncio.Protocol):
         inner.data_received(early)
 
     def _close_if_unauthenticated(self) -> None:
-        # `origin.state` is None until a request on this connection has been authenticated.
+        # `origin.state` caches the authenticated caller. It is None until a request has been authenticated.
         if self.origin.state is None:
             self._transport.abort()
 

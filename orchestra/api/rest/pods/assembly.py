@@ -77,7 +77,7 @@ def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStream
 
 
 def _require_create(call: RestCall, attributes: Attributes) -> Sequence[Attributes]:
-    """Makes every request need authorization for the verb `create`, whatever its HTTP method.
+    """Returns the permission to check instead of the usual one: the verb `create`, for any HTTP method.
 
     A WebSocket begins with a GET. If `get` were enough, a read-only role could run commands in pods.
     """

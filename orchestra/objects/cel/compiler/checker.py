@@ -153,7 +153,7 @@ class _Bindings:
                 return False
             of_type = _more_general(of_type, previous)
         if self._occurs(parameter, of_type):
-            # A circular binding is never stored. An earlier binding stays, and was found compatible above.
+            # A circular binding is never stored. If there is an earlier binding, `of_type` fits it: keep it.
             return previous is not None
         self._undo.append((parameter.name, previous))
         self._bound[parameter.name] = of_type
@@ -278,6 +278,7 @@ class _Checker:
         if node.name == "_?._":
             self.check(node.args[1])
             return self._check_field(node, node.args[1].value, optional=True)
+        # A call node's `value` is true for the form `a.f(b)`, whose receiver `a` is the first of `args`.
         is_method_call = node.value
         if is_method_call:
             # `sets.contains(a, b)` is parsed as a method of `sets`, but is a function with a dotted name.
@@ -363,8 +364,8 @@ class _Checker:
             self.bindings.unify([DYN], [range_type])
             variable_types = (DYN, DYN)
         else:
-            must = "(must be list, map, or dynamic)"
-            message = f"expression of type '{range_type}' cannot be range of a comprehension {must}"
+            hint = "(must be list, map, or dynamic)"
+            message = f"expression of type '{range_type}' cannot be range of a comprehension {hint}"
             self.issues.append((iterated.offset, message))
             variable_types = (ERROR, ERROR)
         outer = self._locals

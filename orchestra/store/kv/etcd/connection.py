@@ -1,6 +1,7 @@
 """The gRPC channels to the members of an external etcd cluster, with login, retries and failover.
 
-`EtcdStore` sends all its requests through an `EtcdConnection`, which uses one member until that member fails.
+With an external etcd, Orchestra sends all requests to its store through an `EtcdConnection`, which uses one
+member until that member fails.
 """
 
 import asyncio
@@ -160,7 +161,7 @@ class EtcdConnection:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self.timeout_seconds
         backoff = self.backoff()
-        tried = 0
+        failed_attempts = 0
         logins = 0
         failure: Exception | None = None
         while True:
@@ -183,9 +184,9 @@ class EtcdConnection:
                 if not is_unavailable(error):
                     raise store_error(error, endpoint.address, request) from error
                 self.failed(endpoint)
-                tried += 1
+                failed_attempts += 1
                 # Try every member once without a pause, and then back off.
-                wait_seconds = 0.0 if tried < len(self._endpoints) else backoff.next_ms() / 1000
+                wait_seconds = 0.0 if failed_attempts < len(self._endpoints) else backoff.next_ms() / 1000
                 too_late = loop.time() + wait_seconds >= deadline
                 # `failure` is the error to raise. A timeout before the request was even sent says little
                 # about the cause, so it does not replace the error of an earlier attempt.

@@ -34,7 +34,7 @@ _LARGE_BYTES: Final = 256 << 10
 # them. An object of more than _STEP_BYTES is a step by itself.
 _STEP_KEYS: Final = 500
 _STEP_BYTES: Final = 1 << 20
-# The size limit of the cache of results by excerpt.
+# BulkFilter empties its cache once it has the results for more than this many excerpts.
 _RESULTS_MAX: Final = 16_384
 
 
@@ -96,7 +96,7 @@ class Filter(Generic[ObjectT_co]):
         return prefix, prefix_end(prefix)
 
     def unwritten_since(self, revision: int) -> Compare:
-        """Returns a comparison that fails if a key in the range was created or changed after `revision`."""
+        """Returns a Compare that fails if a key in the range has a mod_revision higher than `revision`."""
         start, end = self.keys()
         return Compare(start, CompareTarget.MOD, CompareResult.LESS, revision + 1, end)
 
@@ -187,8 +187,7 @@ class BulkFilter:
         taken: list[KeyValue] = []
         for number, step in enumerate(_steps(kvs)):
             if number:
-                # Let other tasks run if this event loop iteration has spent its time budget for API
-                # responses.
+                # Yield if building API responses has used up its time limit for this event loop iteration.
                 await yield_if_due(for_response=True)
             taken += self.selected(step)
             if 0 < limit <= len(taken):

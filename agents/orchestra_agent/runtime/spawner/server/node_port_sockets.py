@@ -1,7 +1,7 @@
 """Keeps the listening sockets of NodePort Services open while the agent restarts.
 
-Some node ports are not served by nftables rules, for example on a node whose pods have no IP addresses of
-their own. The node agent, which is Orchestra's kubelet and kube-proxy, then accepts and forwards the
+Some node ports are not served by nftables rules, for example if Orchestra runs the node without a pod
+network. The node agent, which is Orchestra's kubelet and kube-proxy, then accepts and forwards the
 connections itself. The spawner, the parent process of the node's containers, outlives the agent and holds
 these sockets. So clients that connect during a restart wait for the new agent instead of being refused.
 
