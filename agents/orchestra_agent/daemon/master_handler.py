@@ -32,11 +32,12 @@ if TYPE_CHECKING:
 
 
 class MasterHandler:
-    """Implements the `SessionHandler` protocol for a real agent."""
+    """Implements the `SessionHandler` protocol. Simulated agents have an implementation of their own."""
 
     def __init__(self, parts: AgentParts) -> None:
         self._parts = parts
-        # The master sends Services, EndpointSlices and pod CIDRs in a compressed form. This decodes them.
+        # Decodes the updates that the master compresses once for all nodes: Services, EndpointSlices, and the
+        # nodes' IPs and pod CIDRs.
         self._shared = SharedUpdateDecoder()
 
     def register(self) -> wire.Register:
@@ -100,7 +101,7 @@ class MasterHandler:
             worker.drained()
 
     def reboot(self, order: wire.Reboot) -> None:
-        """Lets `rebooter` reboot the machine as the master requests, if the agent's settings allow that."""
+        """Passes on the master's request to reboot the machine. The agent's settings may forbid it."""
         self._parts.rebooter.take(order)
 
     def follow_loads(self, uids: Sequence[str]) -> None:

@@ -1,8 +1,9 @@
 """A master's TCP connection to a pod or a node, tunneled through the node's agent, with optional TLS inside.
 
-A master is a control plane server, and an agent is the node daemon, like the kubelet. A master may have no
-route to the pod network, so the agent connects and relays the bytes (see `pod_streams.py`). Port forwarding,
-the REST API's proxy and the calls to webhooks use these tunnels.
+A master is a control plane process, and an agent is the node daemon, like the kubelet. A master may have no
+route to the pod network, so the agent connects and relays the bytes (see `pod_streams.py`). "The server" is
+the program that the agent connects to. Port forwarding, the REST API's proxy and the calls to webhooks use
+these tunnels.
 """
 
 import ssl
@@ -31,9 +32,8 @@ class ByteStream(Protocol):
 class Tunnel:
     """A `ByteStream` through an agent.
 
-    `outputs` are the agent's serialized StreamOutput messages. `outbox` buffers the bytes to send to "the
-    server", the program at the other side of the tunnel. Ending the outbox sends EOF to the server, whose
-    bytes can still be read.
+    `outputs` are the agent's serialized StreamOutput messages. `outbox` buffers the bytes to send to the
+    server. `outbox.end()` half-closes the connection: the server gets EOF, and `read` keeps working.
     """
 
     def __init__(self, outputs: AsyncIterator[bytes], outbox: Pipe) -> None:
@@ -67,7 +67,7 @@ class Tunnel:
 async def tunnel_to(
     pod_streams: PodStreams, request: streams.StreamRequest, outbox: Pipe
 ) -> AsyncIterator[Tunnel]:
-    """Opens a tunnel to the port in `request`, for as long as the block runs. Raises: ApiError."""
+    """Opens a tunnel to the port of the pod or node in `request`, while the block runs. Raises: ApiError."""
 
     async def inputs() -> AsyncIterator[bytes]:
         while data := await outbox.read():

@@ -53,8 +53,8 @@ _USAGE_SECONDS: Final = 5.0
 _TICK_SECONDS: Final = 1.0
 # `_throttle` always pauses this long between two publications.
 _PAUSE_SECONDS_MIN: Final = 0.04
-# It waits at most this much longer if the overview has used too much CPU time.
-_PAUSE_SECONDS_MAX: Final = 2.0
+# The longest additional pause of `_throttle`, when the overview has used too much CPU time.
+_EXTRA_PAUSE_SECONDS_MAX: Final = 2.0
 # Throttling waits this many seconds for each second of CPU time, which bounds the overview's CPU share.
 _WAIT_FACTOR: Final = 20
 # `_throttle` subtracts up to this much earlier idle time from its wait, so a short burst is not delayed.
@@ -87,7 +87,7 @@ def _machine_findings(
 
 
 class OverviewPublisher:
-    """There is one for each term of leadership. Start `run` under a supervisor."""
+    """A master creates one each time that it becomes the leader. Start `run` under a supervisor."""
 
     def __init__(self, sources: InsightSources, masters: MastersInfo, objects: ObjectStore) -> None:
         self._objects = objects
@@ -126,7 +126,10 @@ class OverviewPublisher:
         self._findings_version = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
-        """Yields once the state is known, and after each change. Raises: Unavailable when the term ends."""
+        """Yields once the attributes are filled, and after each publication.
+
+        Raises: Unavailable when the publisher stops, because this master is no longer the leader.
+        """
         self._viewers += 1
         self._has_viewer.set()
         try:
@@ -239,7 +242,7 @@ class OverviewPublisher:
         await asyncio.sleep(_PAUSE_SECONDS_MIN)
         now = asyncio.get_running_loop().time()
         until = max(self._throttled_until, now - _BURST_SECONDS) + self.spent_seconds * _WAIT_FACTOR
-        self._throttled_until = min(until, now + _PAUSE_SECONDS_MAX)
+        self._throttled_until = min(until, now + _EXTRA_PAUSE_SECONDS_MAX)
         self.spent_seconds = 0.0
         await asyncio.sleep(self._throttled_until - now)
 
@@ -274,7 +277,7 @@ class OverviewPublisher:
     async def _poll_masters(self) -> None:
         # `members` are those of the masters' Raft group. There are none with an external etcd.
         members = self._masters.members()
-        # An empty `views` means that the other masters were not asked for their own lists of members.
+        # `views` is for comparing the Raft membership that each master reports. The overview skips that.
         self.master_findings = list(master_findings(members, views={}))
         self.masters = [
             pb.Master(

@@ -17,6 +17,7 @@ from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAI
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 
+# "demand" is the node autoscaler's name in the logs: it adds nodes on demand.
 log = get_logger("demand")
 
 # The namespace and the name of the ConfigMap with the records.
@@ -32,8 +33,8 @@ REMOVING: Final = "removing"
 REMOVED: Final = "removed"
 
 # The back-off after a failure of the provider. It doubles with each further failure.
-_FIRST_PAUSE_SECONDS: Final = 10
-LONGEST_PAUSE_SECONDS: Final = 600
+_FIRST_BACKOFF_SECONDS: Final = 10
+_BACKOFF_SECONDS_MAX: Final = 600
 
 
 class RemovalStage(NamedTuple):
@@ -85,23 +86,23 @@ class ShapeRecord:
         known = set(self.known)
         return [node for node in nodes if node.metadata.uid not in known] if self.coming else []
 
-    def with_failure(self, lost_nodes: int, problem: str, now: int) -> "ShapeRecord":
+    def with_failure(self, undelivered: int, problem: str, now: int) -> "ShapeRecord":
         """Returns the record after a failure of the provider, with a longer back-off.
 
-        `lost_nodes` is the number of ordered nodes that will not arrive because of the failure.
+        `undelivered` is the number of ordered nodes that will not arrive because of the failure.
         """
-        pause = min(_FIRST_PAUSE_SECONDS << min(self.failures, 10), LONGEST_PAUSE_SECONDS)
+        backoff = min(_FIRST_BACKOFF_SECONDS << min(self.failures, 10), _BACKOFF_SECONDS_MAX)
         remaining = (
-            replace(self, coming=self.coming - lost_nodes) if lost_nodes < self.coming else ShapeRecord()
+            replace(self, coming=self.coming - undelivered) if undelivered < self.coming else ShapeRecord()
         )
-        return replace(remaining, failures=self.failures + 1, problem=problem, retry=now + pause)
+        return replace(remaining, failures=self.failures + 1, problem=problem, retry=now + backoff)
 
     def is_backing_off(self, now: int) -> bool:
         """Whether the back-off after a failure is still running.
 
         An end further away than the longest back-off is ignored, since the clock must have been set back.
         """
-        return 0 < self.retry - now <= LONGEST_PAUSE_SECONDS
+        return 0 < self.retry - now <= _BACKOFF_SECONDS_MAX
 
     def to_json(self) -> str:
         """Returns the record as the value of its key in the ConfigMap."""

@@ -1,4 +1,4 @@
-"""Downloads packages from Debian 13's archive, and verifies them as apt does.
+"""Downloads packages from Debian 13's archive, and verifies them against Debian's signature.
 
 Debian signs the file InRelease, which has the hash of each package index, which has the hash of each package.
 So a mirror need not be trusted. `haproxy.py` uses this module to get HAProxy for machines that lack it.
@@ -43,7 +43,7 @@ _CACHE_ENTRIES_MAX: Final = 80
 
 @dataclass(frozen=True)
 class DebianArchive:
-    """Debian's archive or a mirror of it. The security fixes are at the same URL, followed by `-security`."""
+    """Debian's archive or a mirror of it. The archive of security fixes is at `url + "-security"`."""
 
     url: str = field(default_factory=lambda: (os.environ.get(_MIRROR_VARIABLE) or _DEFAULT_URL).rstrip("/"))
     # The public keys that are trusted to sign InRelease.

@@ -116,8 +116,8 @@ class ConversionReview:
         """Validates the webhook's result for `obj`, and returns a converted copy. Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
-        # The metadata does not count, because its managedFields repeat the content's structure a few levels
-        # deeper. `subject` is the word by which the error message refers to the document.
+        # The metadata is exempt from these limits, because its managedFields repeat the content's structure a
+        # few levels deeper. `subject` is the word by which the error message refers to the document.
         check_depth_and_size(document | {"metadata": None}, subject="it", values_max=DOCUMENT_VALUES_MAX)
         for label, field, wanted in (
             ("groupVersion", "apiVersion", self._desired_api_version),
@@ -136,8 +136,8 @@ class ConversionReview:
         converted.apiVersion = self._desired_api_version
         # A CustomObject is a protobuf message that keeps the content as JSON text in a bytes field.
         converted.content = encoded_content(document)
-        # `schemaHash` identifies the schema by which the content was pruned and defaulted. The new content
-        # has been neither.
+        # `schemaHash` identifies the schema by which the content was pruned and defaulted. The webhook's
+        # content has not been pruned or defaulted yet.
         converted.ClearField("schemaHash")
         return converted
 

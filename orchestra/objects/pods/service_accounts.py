@@ -13,7 +13,7 @@ DEFAULT: Final = "default"
 # The default and the minimum lifetime of a token.
 TOKEN_SECONDS: Final = 3600
 TOKEN_SECONDS_MIN: Final = 600
-# The type of a Secret that holds an account's token, and the annotations that name the account.
+# The `type` of a Secret that holds a ServiceAccount's token, and that Secret's annotations for the account.
 TOKEN_TYPE: Final = "kubernetes.io/service-account-token"
 ACCOUNT_NAME: Final = "kubernetes.io/service-account.name"
 ACCOUNT_UID: Final = "kubernetes.io/service-account.uid"
@@ -27,9 +27,9 @@ def account_of(pod: core.Pod) -> str:
 def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool:
     """Whether admission should add the token volume to a new pod.
 
-    The pod's automountServiceAccountToken decides, or else its account's. If neither is set, the result is
-    True, with one exception: the account does not exist (`account` is None), and its name is not `default`.
-    A missing `default` is not part of that exception, because a new namespace gets that account shortly.
+    The pod's automountServiceAccountToken decides, or else its account's. If neither is set, the pod gets the
+    volume if its account exists (`account` is not None). It also does if its account is `default`, because
+    that account is missing only briefly, in a new namespace.
     """
     for each in (spec, account):
         if each is not None and each.HasField("automountServiceAccountToken"):

@@ -70,11 +70,11 @@ class Strategy(Generic[ObjectT]):
     name_syntax: Literal["dns_subdomain", "dns_label", "dns_1035_label", "path_segment"] = "dns_subdomain"
     # Whether a create keeps the status that the client has sent. Otherwise the status starts empty.
     keeps_status_on_create = False
-    # Whether the kind has a metadata.generation that counts its changes. None means: only if it has a spec.
+    # Whether the kind uses metadata.generation. With None, it does if it has a spec.
     has_generation: bool | None = None
     # The subresources that update a part of the object, by name. `status` is not listed.
     subresources: ClassVar[Mapping[str, Subresource[Any]]] = {}
-    # Whether the store deletes objects automatically after a time to live, as it does with Events.
+    # Whether objects of the kind expire and are deleted automatically, as Events are.
     has_time_to_live = False
 
     # The next five attributes apply only to strict writes.
@@ -115,11 +115,11 @@ class Strategy(Generic[ObjectT]):
         """Copies from `old` the fields that an update may not change, or may omit."""
 
     def is_new_generation(self, new: ObjectT, old: ObjectT) -> bool:
-        """Whether this update increments metadata.generation even if it changes only metadata."""
+        """Whether a change of metadata, such as a Deployment's annotations, increments the generation."""
         return False
 
     def prepare_status_update(self, new: ObjectT, old: ObjectT) -> None:
-        """Overrides the parts of a new status that the client is not allowed to decide."""
+        """Corrects the fields of `new.status` that the server decides, whatever the client has sent."""
 
     def set_subresource_timestamps(self, new: ObjectT, old: ObjectT, now_ns: int) -> None:
         """Fills in the timestamps that a write of `status` or of another subresource has left out."""

@@ -26,7 +26,7 @@ _TEMPLATE_LENGTH_MAX = 64 * 1024
 
 @dataclass(slots=True)
 class _Step:
-    """One step of a path."""
+    """One step of a path. For example, `.items[0]` has the step "field" and then the step "index"."""
 
     # The kinds, each with its `value`:
     #   "field": the name             "index": the number       "slice": a slice object
@@ -169,6 +169,7 @@ def parse_path(text: str, template: str = "") -> Path:
 
 
 def _unquote(text: str) -> str:
+    """Removes the single or double quotes around a string, and decodes its backslash escapes."""
     if text.startswith('"'):
         try:
             return str(json.loads(text))

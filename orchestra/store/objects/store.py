@@ -1,8 +1,8 @@
 """`ObjectStore`: reads and writes typed objects with the semantics of Kubernetes' API.
 
 The APIs, controllers and scheduler of a master (a control plane server) all use it. This module has the
-reads, and assembles the parts. The methods that write are inherited from `PodWriter` and its base classes in
-`verbs/`. These attributes are inherited too:
+reads, and assembles the parts. The methods that write objects of any kind come from the base classes in
+`verbs/`, of which `PodWriter` is the most derived. These attributes are inherited too:
 
 - `_retrier.read` fetches one object's entry (key, value and revision) from the key-value store.
 - `_lister` reads pages of entries, and `_filter` builds the `Filter` that selects a list's objects.
@@ -63,13 +63,13 @@ class ObjectStore(PodWriter):
     mod revision of their key. Objects passed as arguments are copied. Methods raise only `ApiError`.
 
     store: the etcd-like key-value store that holds the objects.
-    rng: the source of randomness, also for informers and controllers that use this store.
+    rng: the source of randomness. Controllers and informers use it too, as the attribute `rng`.
     guards: comparisons added to every write, so that a master's controllers cannot write after another master
         has taken over as the leader. If one fails, the write raises Unavailable.
     decoder: decodes stored entries into objects, and caches them by key and revision.
     plugins: additional admission plugins, which run after the built-in ones.
     kinds: the registry of served kinds.
-    remote: the client for webhooks and aggregated servers.
+    remote: the client for webhooks and for aggregated API servers (those of APIServices).
     reviewers: additional admission steps that are configured by objects in the cluster. They run after the
         admission policies and before the webhooks.
     authorize: implements the CEL variable `authorizer` of admission policies and match conditions.
@@ -130,10 +130,10 @@ class ObjectStore(PodWriter):
         self._watch_cache = WatchCache(store, self.decoder)
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
-        """Returns a store for Orchestra's own writes, which adds `guards` to each of them.
+        """Returns an ObjectStore for Orchestra's own writes, which adds `guards` to each of them.
 
-        It shares this store's data and caches. Its writes have no API caller, so it omits the admission
-        plugins that check the caller.
+        It shares this one's data and caches. Its writes do not come from API requests, so it omits the
+        admission plugins that check the requesting user.
         """
         return ObjectStore(
             self.store,
@@ -311,8 +311,8 @@ class ObjectStore(PodWriter):
         self, kind: Kind, namespace: str, name: str, form: Resource | None = None
     ) -> autoscaling.Scale:
         """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        # For a custom kind, this looks up `form` in the current CRD, or the storage version if it is None.
-        # The helper takes and returns a `WriteOptions`, in which the form is called `view`.
+        # For a custom kind, this sets `form` to the CRD's current definition of that version, or of the
+        # storage version if `form` is None. `WriteOptions` only carries the form, under the name `view`.
         form = self._with_custom_version(kind, WriteOptions(view=form)).view
         scaling.check_scalable(form or kind, name)
         obj = await self.get(kind, namespace, name)

@@ -21,7 +21,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 # Heartbeats per lease duration, while the agent needs a lease.
 _HEARTBEATS_PER_LEASE = 6
 # A refused agent retries within ten seconds, so a refusal that was not repeated for this long is obsolete.
-_CONTESTED_NS = 60_000 * NS_PER_MS
+_REFUSAL_LIFETIME_NS = 60_000 * NS_PER_MS
 
 
 def boot_time_ns() -> int:
@@ -38,8 +38,8 @@ class Registration:
         self.master = ""
         # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
-        # Whether that master implements the RPC `Attend`. If the agent exits, the parent process of the
-        # containers calls that RPC, to report that the node's pods still run.
+        # Whether that master implements the RPC `Attend`. The helper process that starts the containers
+        # outlives the agent, and keeps this RPC open while no agent runs, to show that the pods still run.
         self.supports_attend = False
         # How many sessions masters have accepted. It shows a reconnection even if `master` stays the same.
         self.sessions = 0
@@ -90,7 +90,7 @@ class Registration:
     @property
     def is_name_contested(self) -> bool:
         """Whether a master has reported within the last minute that another agent has this node's name."""
-        return self.taken and self.now() - self._refused_ns < _CONTESTED_NS
+        return self.taken and self.now() - self._refused_ns < _REFUSAL_LIFETIME_NS
 
     def renew_lease(self, sent_ns: int, extension_ms: int = 0) -> None:
         """Renews the lease, because a master has acknowledged the heartbeat that was sent at `sent_ns`.

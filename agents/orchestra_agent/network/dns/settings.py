@@ -29,11 +29,11 @@ class DnsServerSettings(NamedTuple):
     lookup_s: float = 4.0
     # How long a client waits for a resolver before it gets an expired answer from the cache (RFC 8767).
     stale_after_s: float = 1.8
-    # How long a client waits while the resolvers seem to be down: a lookup and the server's probe after it
-    # have timed out, and no resolver has replied since. The client then gets an expired answer, or SERVFAIL.
+    # How long a client waits while the resolvers seem to be down. It then gets an expired answer or SERVFAIL.
+    # They seem down from when a lookup and then a test query have timed out, until any of them replies.
     silent_wait_s: float = 0.2
-    # The server caches encoded replies. This is how long it may reuse one whose bytes should change: a
-    # resolver's answer, whose TTLs count down, or an answer with several records, whose order is shuffled.
+    # How long the server may resend the same encoded reply. After that it encodes the reply again, to count
+    # down the TTLs of a resolver's answer, or to shuffle the records of an answer that has several.
     reuse_s: float = 1.0
     # How many queries may wait for a resolver. One client may have half of them.
     waiting_max: int = 512

@@ -73,7 +73,7 @@ _COPIED_BYTES: Final = 256
 _EXTENSION_HEADERS: Final = (0, 43, 60)
 # Other programs number their queues from 0, so Orchestra's numbers start far above.
 _FIRST_NUMBER = 0x4F52
-# Several nodes may share a machine, so each adds its own offset, below this limit, to _FIRST_NUMBER.
+# Several node agents may run on one machine, so each adds its own offset, below this limit, to _FIRST_NUMBER.
 _OFFSET_LIMIT = 8192
 # How many consecutive queue numbers a node tries.
 _ATTEMPTS = 64
@@ -96,7 +96,7 @@ class PacketQueue(Netlink):
     def __init__(self, layout: NetworkLayout) -> None:
         super().__init__(NETFILTER)
         try:
-            # `route_metric` is used here only because it is a number that differs from node to node.
+            # The metric of this node's routes serves as the offset, because it differs from node to node.
             self._bind(_FIRST_NUMBER + layout.names.route_metric % _OFFSET_LIMIT)
             # Makes the socket non-blocking, for `receive_pending`.
             self.start_receiving(_RECEIVE_BUFFER_BYTES)
@@ -141,11 +141,11 @@ class PacketQueue(Netlink):
                 except (IndexError, struct.error):
                     self.decide(packet_id, PacketVerdict.DROP)
 
-    def decide(self, number: int, verdict: PacketVerdict) -> None:
-        """Gives a verdict on the packet whose id is `number`. The kernel applies it before this returns."""
+    def decide(self, packet_id: int, verdict: PacketVerdict) -> None:
+        """Gives a verdict on a queued packet. The kernel applies it before this returns."""
         self.send(
             _NFQNL_MSG_VERDICT,
-            self._header + encode_attribute(_NFQA_VERDICT_HDR, struct.pack("!II", verdict, number)),
+            self._header + encode_attribute(_NFQA_VERDICT_HDR, struct.pack("!II", verdict, packet_id)),
         )
 
 
@@ -179,7 +179,7 @@ def _decode(packet_id: int, data: bytes, size: int, *, is_forwarded: bool) -> Pa
 def open_queue(layout: NetworkLayout) -> PacketQueue:
     """Creates a queue, and adds the nftables rules that send it the packets for Services scaled to zero.
 
-    The rules go into QUEUE_CHAIN, to which the rules of `sleep_rules.py` jump for such packets. The decorator
+    The rules go into QUEUE_CHAIN, to which other rules of the table send only such packets. The decorator
     runs this function in the pod network's namespace, which is a separate one if the agent is not root.
     """
     queue = PacketQueue(layout)

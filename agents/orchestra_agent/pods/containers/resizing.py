@@ -6,8 +6,8 @@ run (each start of a container). The decisions are in `pod_model/lifecycle/resiz
 
 A container's resources are first desired (in the manifest), then allocated (granted by the node), and finally
 applied (in force in its cgroup). Its `ContainerState` records the allocated and the applied ones, and has the
-container's name in `plan.name`. The limits of a cgroup (`ResourceLimits`) include the CPU request, which
-determines its share of CPU time.
+container's name in `plan.name`. In this module, "limits" are a cgroup's settings (`ResourceLimits`). So they
+also include the CPU request, which determines the cgroup's share of CPU time.
 
 The kernel dictates the order of the changes. With cgroup v1 it refuses a pod's CPU quota that is below that
 of one of its containers. So the pod's limits are raised first, then the limits of the running containers
@@ -147,7 +147,7 @@ class PodResizer:
         try:
             is_complete = await self._change_limits()
         except RuntimeLost:
-            # The runtime has ended, and all containers with it, so a retry would not help.
+            # The container runtime's process has exited, and all containers with it. A retry would not help.
             raise
         except RuntimeFailure as error:
             state.resize_error = str(error)

@@ -67,14 +67,14 @@ class _Reader:
         self._files = open_files(path)
         # The beginning of a record whose end has not been read yet.
         self._partial = b""
-        # The timestamp at the start of the newest file, saved when a read with `follow` reaches the end.
-        # If it differs at the next read, the file was truncated and written again. It is None at other times.
+        # With `follow`, `read` saves the newest file's first timestamp here when it reaches the end of the
+        # log. The next `read` compares and clears it. A difference means that the file was truncated.
         self._first_timestamp: bytes | None = None
         if not self._files:
             raise LogFailure("the log has been removed from the node")
         self._follows = query.follow
-        # The end of the newest file's last complete record. Without `follow`, reading stops there. Otherwise
-        # it would never end if the container prints faster than the client reads.
+        # The end of the newest file's last complete record. A read without `follow` stops there, so that it
+        # ends even if the container prints faster than the client reads.
         self._end_offset = end_of_records(self._files[-1])
         try:
             self._seek(query)
@@ -215,7 +215,7 @@ async def read_records(
     try:
         yield b"", reader.position()
         while True:
-            # This is checked before reading, so that the container's last output is never missed.
+            # Ask before reading. Asking afterwards could miss output written between the read and the exit.
             had_ended = has_ended()
             records = reader.read()
             if records is None:

@@ -23,7 +23,7 @@ class LogWatch:
         self._recheck_s = _RECHECK_S
         self._watch: FolderWatch | None = None
         with contextlib.suppress(OSError):
-            # This fails if the user's limit of inotify instances is reached. `wait` then relies on polling.
+            # This fails if the limit fs.inotify.max_user_instances is reached. `wait` then relies on polling.
             # `writes=True` reports each write to a file at once, and not only when the file is closed.
             self._watch = FolderWatch(directory, self._event.set, writes=True)
 

@@ -50,7 +50,8 @@ class PodSandbox:
     send: delivers an event to the pod's state machine.
     volume_failed: called with the reason why a volume is not ready, for the pod's status. `open` keeps
         waiting for that volume.
-    leased: whether the pod is already running under the node's lease, after a restart of the agent.
+    leased: True if a restarted agent takes over a leased pod whose sandbox is already open. For other leased
+        pods, `open` sets the attribute once the node has its lease.
     """
 
     def __init__(
@@ -110,15 +111,15 @@ class PodSandbox:
         """Opens the sandbox. Returns False if the worker tears the pod down during a wait for its volumes."""
         settings = self._context.settings
         runtime = self._context.runtime
-        # This is not done in the constructor, because it fails on a full disk and then has to be retried.
+        # The directories are created here, not in the constructor, so that a failure is retried.
         self._directory.make(self.pod, logs_in=settings.node_log_dir)
         # `prepare` waits for the ConfigMaps, Secrets and PersistentVolumes that the pod needs, and creates
         # the volumes' directories. `populate`, at the end, writes their files, which has to wait until the
         # sandbox has mounted the tmpfs volumes.
         if not await self._volumes.prepare(self._volume_failed):
             return False
-        # A pod has no network namespace of its own if it has hostNetwork, or if the node has no pod network.
-        # It then listens on the node's IP address, so it needs that address if any container declares a port.
+        # A pod has no network namespace of its own if it has hostNetwork, or if the node cannot give pods IP
+        # addresses. If such a pod declares a port, it needs the node's IP address to listen on.
         if not network.has_own_namespace and any(network.ports.values()):
             await self._wait_for_address()
         if needs_lease(self.pod):
@@ -126,7 +127,7 @@ class PodSandbox:
             self.leased = True
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         node_network = self._context.network
-        # The cluster's DNS server runs on each node, but a pod that cannot reach cluster IPs cannot use it.
+        # `has_cluster_ips` is whether the pod can reach Services' cluster IPs and the node's DNS server.
         dns = ClusterDns(node_network.nameserver if network.has_cluster_ips else "", node_network.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.tmpfs_volumes(), limits, leased=self.leased)
         if has_user_namespace(self.pod.spec):
@@ -201,7 +202,7 @@ def sandbox_spec(
 def _own_network_sysctls() -> dict[str, str]:
     """Returns sysctls that let any user ping and listen on low ports, as containerd's defaults do."""
     # The kernel refuses a range with a group that does not exist in the user namespace of a rootless agent.
-    # `ids.agent_namespace.count` is the number of ids in that namespace, or 0 without one.
+    # `ids.agent_namespace.count` is the number of ids in that namespace, or 0 if the agent runs in none.
     highest_gid = min(ids.agent_namespace.count or 1 << 31, 1 << 31) - 1
     return {"net.ipv4.ip_unprivileged_port_start": "0", _PING_GROUP_RANGE: f"0 {highest_gid}"}
 
@@ -212,7 +213,7 @@ def _with_user_namespace(spec: SandboxSpec, record_file: Path) -> SandboxSpec:
     The runtime chooses which of the node's uids and gids the pod gets, and saves its choice in `record_file`.
     """
     # The kernel refuses a ping_group_range that exceeds the ids of the namespace, so it is capped. A pod's
-    # namespace has `id_ranges.SIZE` ids. `[:16]` is there because int() rejects thousands of digits.
+    # namespace has `id_ranges.SIZE` ids. Without `[:16]`, int() would raise on thousands of digits.
     sysctls = dict(spec.sysctls)
     match sysctls.get(_PING_GROUP_RANGE, "").split():
         case [low, high] if high.isdecimal() and int(high[:16]) >= id_ranges.SIZE:

@@ -29,8 +29,8 @@ WARM_UP_NS: Final = 5 * NS_PER_SECOND
 # leader, and without these samples the new leader would have to wait WINDOW_NS_MIN for its first report.
 LINGER_NS: Final = 30 * NS_PER_SECOND
 # Smaller increases than these never count as a sharp rise.
-_CPU_FLOOR_MILLIS: Final = 10
-_MEMORY_FLOOR_KIB: Final = 4096
+_CPU_MARGIN_MILLIS: Final = 10
+_MEMORY_MARGIN_KIB: Final = 4096
 
 
 class ContainerSample(NamedTuple):
@@ -76,8 +76,8 @@ class _ContainerHistory:
         self.last = sample
         # The end of the container's warm-up. Earlier samples count toward no report.
         self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
-        self.cpu = SpikeDetector(_CPU_FLOOR_MILLIS)
-        self.memory = SpikeDetector(_MEMORY_FLOOR_KIB)
+        self.cpu = SpikeDetector(_CPU_MARGIN_MILLIS)
+        self.memory = SpikeDetector(_MEMORY_MARGIN_KIB)
         # RISE_SPANS has the lengths, in samples, of the rises that a SpikeDetector looks for, shortest first.
         longest_rise = RISE_SPANS[-1]
         self.cpu_points = deque([_CpuPoint(now_ns, 0)], maxlen=longest_rise)

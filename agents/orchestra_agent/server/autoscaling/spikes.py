@@ -1,9 +1,10 @@
 """Detects a sharp rise of a container's CPU or memory, which `load_watch.py` reports to autoscalers at once.
 
 Normally the control plane queries a container's usage every 15 seconds, and gets its mean over that time.
-These are the regular reports. The extra report of a rise covers a shorter time, which exaggerates a burst. So
-a rise has to last for several samples, and has to exceed both the last reported value and the container's
-recent peaks. A periodic or noisy load is left to the regular reports. docs/pod-loads.md has examples.
+These are the regular reports. The extra report of a rise is a mean over fewer seconds, so a short burst would
+look like a high load. Therefore a rise has to last for several samples, and has to exceed both the last
+reported value and the container's recent peaks. A periodic or noisy load is left to the regular reports.
+docs/pod-loads.md has examples.
 """
 
 from collections import deque
@@ -25,14 +26,14 @@ RISE_FACTOR: Final = 1.25
 class SpikeDetector:
     """The recent samples of one resource of a container.
 
-    `floor` is added to each threshold, in the samples' unit, so that tiny changes of an idle container do not
-    count.
+    `margin` is added to each threshold, in the samples' unit, so that tiny changes of an idle container do
+    not count.
     """
 
-    __slots__ = ("_floor", "_samples", "_streak", "_threshold")
+    __slots__ = ("_margin", "_samples", "_streak", "_threshold")
 
-    def __init__(self, floor: int) -> None:
-        self._floor = floor
+    def __init__(self, margin: int) -> None:
+        self._margin = margin
         self._samples: deque[int] = deque(maxlen=HISTORY_SAMPLES)
         # The value that samples must exceed, derived from the last report. It is infinite before any report.
         self._threshold = float("inf")
@@ -60,7 +61,7 @@ class SpikeDetector:
         return 0
 
     def _threshold_for(self, level: float) -> float:
-        return level * RISE_FACTOR + self._floor
+        return level * RISE_FACTOR + self._margin
 
 
 def _peak(samples: list[int], span: int) -> float:

@@ -1,6 +1,6 @@
 """The reconciler that keeps a valid TLS certificate in each Secret that an Ingress or a Gateway requests.
 
-It signs a certificate itself with the cluster's own CA (the "home authority", for private names such as those
+It signs a certificate itself with the cluster's own CA (`HomeAuthority`, for private names such as those
 under .lan), or starts an ACME order in `acme_orders.py`. `controllers.py` runs it on the leader (the master
 that runs the controllers). A requested issuer is CLUSTER (the cluster's CA), ACME, or AUTO, which means
 CLUSTER if all hosts are private names, and otherwise ACME.
@@ -59,8 +59,8 @@ from orchestra.store.informer import latest
 
 log = get_logger("certificates")
 
-# The polling interval for changes that no watch event shows: a refused write may now be admitted, another
-# namespace may have given up a host, or the clock may have jumped.
+# The polling interval for changes that no watch event shows: the API may now accept a Secret that it has
+# rejected, another namespace may have given up a host, or the clock may have jumped.
 _POLL_SECONDS: Final = 30
 
 
@@ -89,8 +89,8 @@ class CertificateIssuer:
         self.informers = (self._secrets,)
         # Remembers this reconciler's writes, so that a reconcile can wait until the informer has seen them.
         self._writes: OwnWrites[SecretKey] = OwnWrites(self._objects)
-        # The namespace that owns each host. The records are persisted in the cluster's store, and `scope`
-        # is part of their keys there.
+        # The namespace that owns each host. The records are persisted in the key-value store, below
+        # /orchestra/certificates/holders/. Their method `now()` just returns the Unix time.
         self._owner_records = RecordStore(self._objects, scope="holders")
         settings = edge.context.settings.acme
         # `AcmeOrders` calls back into this object: it uses `wanted`, `enqueue` and `store`.
@@ -203,8 +203,8 @@ class CertificateIssuer:
         # The oldest requester chooses the issuer.
         requested_issuer = secret_requesters[0].desired.issuer
         issuer = desired_certificates.resolve_issuer(requested_issuer, hosts)
-        # Reserve the hosts even if one of the checks below returns early. Wildcard hosts are reserved only by
-        # the second call, further down, when it is known whether they can get a certificate.
+        # Record the owners of the hosts now, because the checks below may return early. `can_issue` leaves
+        # out wildcard hosts. The second call records those, once it is known whether they can be certified.
         await self._assign_owners(namespace, hosts, can_issue=lambda host: False)
         secret, current, is_managed = self._read(key)
         status_hosts = tuple(hosts[: desired_certificates.CERTIFICATE_HOSTS_MAX])
@@ -245,8 +245,8 @@ class CertificateIssuer:
         if decision.order:
             # A certificate has just been signed or is being ordered, and another reconcile follows when it is
             # written or the order ends. Keep the previous status until then, so that users still see why the
-            # last attempt failed. During an ACME order, do so only if it differs from the new status in no
-            # more than `next` and `problem`.
+            # last attempt failed. But during an ACME order, show the new status if a field other than `next`
+            # and `problem` has changed.
             previous = self.statuses.get(key)
             is_same = previous is not None and (
                 previous._replace(next=status.next, problem=status.problem) == status
@@ -372,7 +372,7 @@ class CertificateIssuer:
             self._ordering.add(key)
             name = "order/" + "/".join(key)
             self._tasks.start(name, partial(self._attempt, self._orders, key))
-            # The task keeps running, but the supervisor drops it from its list of tasks once it has ended.
+            # This does not cancel the task. It makes the supervisor drop its entry when the task has ended.
             self._tasks.forget(name)
         return decision
 

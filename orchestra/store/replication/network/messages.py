@@ -33,10 +33,10 @@ class Propose:
 
 @dataclass(frozen=True, slots=True)
 class ProposeRefused:
-    """The leader has not appended these commands, and the sender should resend them shortly.
+    """The leader has not appended the commands of a Propose, and the follower should resend them shortly.
 
     Only the leader of the Propose's term sends this, because only it knows whether it has appended the same
-    commands before. Any other member ignores the Propose. The sender then learns the outcome from the Raft
+    commands before. Any other member ignores the Propose. The follower then learns the outcome from the Raft
     log: a command that was not applied before the first entry of a later term will never be applied.
     """
 
@@ -44,8 +44,8 @@ class ProposeRefused:
     to: int
     term: int
     sequences: Sequence[int]
-    # The reason is that the leader has too many uncommitted entries, or is transferring its leadership. There
-    # is no other reason at present, so this is always True.
+    # Whether the leader has refused because it has too many uncommitted entries, or is transferring its
+    # leadership. At present it refuses for no other reason, so this is always True.
     busy: bool
 
 

@@ -72,7 +72,10 @@ def host_key(host: routes.Host) -> HostKey:
 
 
 def service_ports(host: routes.Host) -> set[ServicePort]:
-    """Returns the Service ports to which a host's rules forward. An invalid backend has no `service`."""
+    """Returns the Service ports to which a host's rules forward.
+
+    A backend whose reference to a Service is invalid has an empty `service`, and is skipped.
+    """
     return {
         (backend.namespace, backend.service, backend.port)
         for rule in host.rules

@@ -49,7 +49,7 @@ def make_upper(directory: str) -> None:
 
 
 def remove_upper(directory: str) -> None:
-    """Removes `directory` and everything in it. It is for layers that no container has written to."""
+    """Removes `directory` and everything in it. Use it only on layers that no container has written to."""
     for folder, folders, files in os.walk(directory, topdown=False):
         # The real subdirectories are gone by now, but `folders` also has the symlinks to directories.
         for name in (*files, *(name for name in folders if os.path.islink(f"{folder}/{name}"))):
@@ -57,18 +57,20 @@ def remove_upper(directory: str) -> None:
         os.rmdir(folder)
 
 
-def mount_overlay(target: str, lower: list[str], upper: str, options: str, name: str = "orchestra") -> None:
+def mount_overlay(
+    target: str, lower: list[str], writable_layer: str, options: str, name: str = "orchestra"
+) -> None:
     """Mounts an overlay of the directories `lower`, the highest first, with a writable layer on top.
 
-    `upper` is a directory that `make_upper` has created, so overlayfs' upperdir is `{upper}/upper`. `options`
-    has further mount options, separated by commas. `name` is the source that /proc/mounts shows.
+    `writable_layer` is a directory that `make_upper` has created. `options` has further mount options,
+    separated by commas. `name` is the source that /proc/mounts shows.
     Raises: OSError.
     """
     # The directories go to the kernel by descriptor, because a comma or colon in a path would end the option,
     # and because all options together must fit into one memory page.
     fds: list[int] = []
     try:
-        fds.extend(os.open(path, os.O_PATH | os.O_CLOEXEC) for path in (upper, *lower))
+        fds.extend(os.open(path, os.O_PATH | os.O_CLOEXEC) for path in (writable_layer, *lower))
         writable, *layers = (f"/proc/self/fd/{fd}" for fd in fds)
         data = f"lowerdir={':'.join(layers)},upperdir={writable}/upper,workdir={writable}/work"
         syscalls.mount(name, target, "overlay", flags=0, data=f"{data},{options}" if options else data)

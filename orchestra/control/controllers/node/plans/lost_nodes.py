@@ -51,7 +51,10 @@ class LostNodes:
         heappush(self._deadlines, (until_ns, name))
 
     def pop_overdue(self, now_ns: int) -> list[str]:
-        """Removes the deadlines that have passed, and returns their nodes, which may have connected since."""
+        """Removes the deadlines that have passed, and returns the names of their nodes.
+
+        It does not mark these nodes as lost, because their agents may have connected in time.
+        """
         names = []
         while self._deadlines and self._deadlines[0][0] <= now_ns:
             names.append(heappop(self._deadlines)[1])

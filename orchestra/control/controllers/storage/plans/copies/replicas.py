@@ -24,8 +24,8 @@ successful replication began and ended. `pod_ended_ns` is when a pod of the volu
 replaced the volume's data. These three times are kept only in memory. When another master (control plane
 server) takes over the controllers, each is None until its event happens again.
 
-A step writes the record (`Write`), has agents run commands (`RunJob`), or waits for a change or until a given
-time (`Wait`).
+A step writes the record (`Write`), has agents run commands (`RunJob`, unrelated to Kubernetes Jobs), or waits
+for a change or until a given time (`Wait`).
 """
 
 import zlib
@@ -51,7 +51,7 @@ from orchestra.objects.volumes.failover_readiness import AGEING, OWED, REPLICA_S
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
-# The key in `observed.failures` under which failed replications are counted.
+# The key in `observed.failures` under which consecutive failed replications are counted.
 JOB: Final = "replica"
 _ZONE: Final = "topology.kubernetes.io/zone"
 # Each pod that ends triggers a final copy. While other pods still use the volume, that copy starts no sooner
@@ -162,7 +162,8 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
         return _switch_node(copies, chosen)
     lost_ns = observed.lost_since_ns(node) if node else None
     if lost_ns is not None:
-        # Normally, wait for the replica's node as long as a failover would wait, by default two minutes.
+        # `dead_at_ns` is when a node has been lost long enough for a failover, by default after two minutes.
+        # Normally, wait for the replica's node until then.
         until_ns = observed.dead_at_ns(lost_ns)
         if replica_state(observed) == OWED and not _pods_on_node(observed):
             # A node drain or a shutdown may be waiting for this final copy, so choose another node soon.
@@ -211,14 +212,14 @@ def _best_node(observed: VolumeObserved, first: VolumeObserved, full: set[str]) 
         )
 
     # Transient taints are those that begin with node.kubernetes.io/, such as not-ready or disk-pressure.
-    fit = [
+    candidates = [
         node
         for node in nodes
         if node.metadata.name != observed.node
         and observed.is_connected(node.metadata.name)
         and not (node.spec.unschedulable or observed.why_ruled_out(node, include_transient_taints=True))
     ]
-    return min(fit, key=rank).metadata.name if fit else ""
+    return min(candidates, key=rank).metadata.name if candidates else ""
 
 
 def _switch_node(copies: Copies, node: str) -> CopyStep:
