@@ -1,7 +1,8 @@
 """Builds the Kubernetes Events that the node agent sends, like client-go's EventCorrelator.
 
-When an Event repeats, the first Event's name is reused and its count increases. `daemon/reporter.py` sends
-the results to the control plane.
+When an Event repeats, the first Event's name is reused and its `count` increases. `daemon/reporter.py` sends
+the results to the control plane, which ignores the name and the `count`: it names the Event and counts its
+repetitions itself.
 """
 
 import os
@@ -43,7 +44,8 @@ class EventCorrelator:
     def event(self, about: core.Pod | core.Service | None, event: RecordEvent) -> core.Event:
         """Returns the Event to send. `about` is the involved object, or None for the node itself.
 
-        `event` is the request to record it, with its type, reason, message and container name (or "").
+        `event` is the request to record it, with its type, reason, message, container name (or ""), and the
+        number of new occurrences (`times`).
         """
         event = replace(event, message=event.message[:_MESSAGE_MAX])
         uid = about.metadata.uid if about is not None else ""
@@ -61,8 +63,7 @@ class EventCorrelator:
         copy = core.Event()
         copy.CopyFrom(cached)
         if event.times > 1:
-            # This one call reports `times` new occurrences. The control plane ignores `count` and keeps its
-            # own total, to which it adds `series.count`, or 1 if that is unset.
+            # The control plane adds `series.count` to its own total, or 1 if that is unset.
             copy.series.count = min(event.times, _COUNT_MAX)
         return copy
 

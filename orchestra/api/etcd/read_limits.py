@@ -33,7 +33,7 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
     reads = [read for read in _reads(txn) if not read.count_only]
     if len(reads) < 2:
         return
-    # A read at a compacted or future revision is estimated by the keys that exist now.
+    # A compacted or future revision cannot be read. Estimate such a read at revision 0, which means now.
     reads = [
         read if machine.compact_revision <= read.revision <= machine.revision else replace(read, revision=0)
         for read in reads
@@ -42,7 +42,7 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
     most_keys = 0
     for read in reads:
         # Even a read at an old revision has to iterate over the keys that exist now, and skip the newer ones.
-        # So its cost is the larger of two counts: at its own revision, and at revision 0, which means now.
+        # So its cost is the larger of two counts: at its own revision, and now.
         count = max(
             machine.range(Range(read.key, read.range_end, revision=revision, count_only=True)).count
             for revision in {0, read.revision}
@@ -64,7 +64,7 @@ def check_reads(txn: Txn, machine: KvStateMachine) -> None:
 
 
 def _reads(txn: Txn) -> Iterator[Range]:
-    """Yields the reads in `success` and in `failure`, and each comparison of a range as a read of keys."""
+    """Yields the reads of both branches, and a `keys_only` read for each comparison that covers a range."""
     for compare in txn.compare:
         if compare.range_end:
             yield Range(compare.key, compare.range_end, keys_only=True)

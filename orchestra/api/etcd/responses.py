@@ -1,6 +1,7 @@
-"""Converts the results of the key-value store's operations to the response messages of etcd's KV service.
+"""Converts the results of operations on Orchestra's key-value store to the responses of etcd's KV service.
 
-The `fill_` functions write into an existing message, which avoids copying nested messages.
+The store is not etcd, but serves etcd's API. The `fill_` functions write into an existing message, which
+avoids copying nested messages.
 """
 
 from collections.abc import Sequence

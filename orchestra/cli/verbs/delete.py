@@ -2,7 +2,7 @@
 
 It deletes objects by file, name or label, several at a time, and by default waits until they are gone.
 The `Session` is one run of the CLI. It has the parsed flags in `options`, and the names of those that the
-user typed in `given_flags`.
+user typed in `given_flags`. A `ChangePrinter` prints the result lines, and knows the mode of --dry-run.
 """
 
 import asyncio
@@ -73,7 +73,7 @@ async def _delete(session: Session) -> int:
     # stored data is corrupt, so that it can still be deleted.
     found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
-        # Drops the NotFound errors from `found.failures`, the errors of fetching.
+        # `found.failures` has the errors of fetching the objects. This drops the NotFound errors from it.
         found.ignore_missing()
     if not found.objects and not found.failures:
         session.print_line("No resources found")
@@ -126,7 +126,7 @@ async def _delete(session: Session) -> int:
     if options.wait and terminating:
         await _wait_until_gone(session, terminating)
     if failures:
-        # The CLI prints these lines, and exits with an error status.
+        # The CLI catches `Reported`, prints its lines, and exits with an error status.
         raise Reported([line for failure in failures for line in format_error(failure)])
     return 0
 
@@ -198,7 +198,7 @@ COMMANDS = (
                 "How many seconds the processes get to stop. If negative, it is the object's own setting.",
                 type="int",
                 default=-1,
-                # The value must fit an int64.
+                # The flag accepts the range of an int64 instead of an int32.
                 bits=64,
             ),
             Flag("ignore-not-found", "Succeed if a named object does not exist.", type="bool"),

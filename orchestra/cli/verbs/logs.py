@@ -28,7 +28,7 @@ from orchestra.pb import core, meta
 if TYPE_CHECKING:
     from orchestra.pb import batch
 
-# The default of --tail, in lines, when several pods are selected.
+# The default of --tail, in lines, with --selector or --all-pods.
 _TAIL_WITH_SELECTOR = 10
 
 
@@ -75,7 +75,7 @@ def _line_range(session: Session) -> _LineRange:
 
 
 async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
-    """Returns the pods that the arguments or --selector name, and any second argument (a container)."""
+    """Returns the pods that the arguments or --selector name, and a list with the CONTAINER, if given."""
     options = session.options
     arguments = session.arguments
     if options.selector:
@@ -83,7 +83,6 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
             raise UsageError("only a selector (-l) or a POD name is allowed")
         answer = await session.client.list(POD, session.namespace, labels=options.selector)
         if not answer.items:
-            # `session.settings.namespace` comes from -n or from the kubeconfig.
             session.warn(f"No resources found in {session.settings.namespace} namespace.")
         return list(answer.items), []
     if not arguments or len(arguments) > 2:
@@ -102,7 +101,7 @@ async def _find_pods(session: Session) -> tuple[list[core.Pod], list[str]]:
             else await newest_job(session.client, cast("batch.CronJob", obj))
         )
         # These are all of the Job's pods, sorted so that the first is the newest one that has started. If
-        # none has started yet, the call waits briefly for that.
+        # none has started yet, the call first waits a limited time for one to start.
         pods = await pods_with_logs(session.client, job)
         if pods:
             # A container that could not start has an empty log, which would not show the reason.

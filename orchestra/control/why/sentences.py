@@ -1,12 +1,12 @@
-"""Words the results of `orchestra why` as sentences, for the CLI and for the API server.
+"""Turns the results of `orchestra why` into sentences, for the CLI and for the API server.
 
 That command explains why pods get no node, and suggests changes that would help.
 
-An `answer` explains the scheduling of its `subject`, a pod or a workload, by the example of one pod. Its
-`nodes` are sorted so that, if the pod fits nowhere, the first is the *nearest*: the node that comes closest
-to fitting. Its `holds` are the reasons that keep the pod off all nodes, such as a scheduling gate. An
-`Advice` is a set of changes that would help. Its `outcome` is the result of simulating the scheduler after
-these changes, and `outcome.placements` has the node that each pod gets there.
+An `answer` explains the scheduling of its `subject`, a pod or a workload. For a workload, it examines one of
+the pods. Its `nodes` are sorted so that, if the pod fits nowhere, the first is the *nearest*: the node that
+comes closest to fitting. Its `holds` are the reasons that keep the pod off all nodes, such as a scheduling
+gate. An `Advice` is a set of changes that would help. Its `outcome` is the result of simulating the scheduler
+after these changes, and `outcome.placements` has the node that each pod gets there.
 """
 
 from orchestra.control.scheduling.advice.changes import commands_of
@@ -45,12 +45,12 @@ def describe_advice(answer: SchedulingExplanation, advice: Advice, namespace: st
         placed_count = outcome.placed
         effect = f"{placed_count} of {replicas} pods have a node"
     uses_rolling_updates = subject.rolls
-    # These are the scheduled pods of the current pod template, and the pods of older templates.
+    # `placed` are the scheduled pods of the current pod template. `outdated` are those of older templates.
     has_pods = bool(subject.placed or subject.outdated)
     # A change's `edit` is a function that modifies the pods' spec, or None.
     changes_pod_template = any(change.edit for change in advice.changes)
     if uses_rolling_updates and has_pods and changes_pod_template:
-        # The simulation has allowed for the old pods, which occupy their nodes until they are replaced.
+        # In the simulation, the old pods have occupied their nodes until they were replaced.
         effect += ", also during the rollout"
     victims = [name for each in outcome.placements for name in each.victims]
     if victims:

@@ -2,6 +2,7 @@
 
 Several such clusters may run at once. So each reserves an "address block", 127.77.N.0/24, in which every
 master (control plane server: m1, m2, ...) and every node agent (Orchestra's kubelet) has its own address.
+The masters' Kubernetes APIs normally listen on 127.0.0.1 instead (see `api_addresses`).
 """
 
 import json
@@ -27,7 +28,7 @@ MASTERS_MAX = 7
 PEER_PORT = 7071
 # The port of each master's etcd-compatible API.
 ETCD_PORT = 2379
-# The optional load balancer in front of the masters' APIs prefers this port plus the block's number.
+# The load balancer in front of the masters' APIs listens on this port plus the block's number, if it is free.
 BALANCER_PORT = 7200
 # Free ports are picked from this range. It is above Linux's ephemeral range, in which an outgoing connection
 # could take a port before its server binds it.
@@ -129,7 +130,7 @@ def reserve_for_masters(data_dir: Path, masters: int) -> AddressBlock:
         number = int(saved["block"])
     except FileNotFoundError:
         # Only a cluster of several masters has that file. So the directory either is new, or has run a single
-        # master, which has then left its identity.json.
+        # master. A master writes identity.json when it first starts.
         count = 1 if (data_dir / "m1" / "identity.json").exists() else 0
         number = None
     except (ValueError, KeyError, TypeError) as error:

@@ -16,7 +16,7 @@ ROLES = (MASTER, AGENT)
 DATA_DIRS = {MASTER: "/var/lib/orchestra", AGENT: "/var/lib/orchestra-agent"}
 # The folder into which `orchestra fleet` installs releases.
 INSTALL_DIR = "/opt/orchestra"
-# An environment variable that starts with a role's prefix sets a flag of that role: ORCHESTRA_AGENT_NAME.
+# The prefixes of environment variables that set flags. For example, ORCHESTRA_AGENT_NAME sets --name.
 FLAG_VARIABLE_PREFIXES = {MASTER: "ORCHESTRA_MASTER_", AGENT: "ORCHESTRA_AGENT_"}
 
 # A process that sends no watchdog notification (sd_notify) for this long is aborted and restarted.
@@ -30,7 +30,7 @@ STOP_SECONDS = 90
 OPEN_FILES_MAX = 1 << 20
 # Each role's oom_score_adj. These are lower than any pod's, so that the kernel kills pods first.
 OOM_SCORES = {"master": -998, "agent": -999}
-# A service gets this fixed environment, whether it is started at boot or from a user's shell.
+# A service gets these variables, whether it is started at boot or from a user's shell.
 SERVICE_ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "LANG": "C.UTF-8",

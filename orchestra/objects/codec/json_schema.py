@@ -1,11 +1,11 @@
 """Encodes and decodes the OpenAPI schema in a CustomResourceDefinition (the message JSONSchemaProps).
 
-Its JSON does not follow the rules of other messages: it has floating-point numbers, values of any type, names
-that are not identifiers (`$ref`), and fields that hold either a schema or something else. So the general
-encoder and decoder treat a schema as one value, and call this module for it. A value of any type, such as a
+A schema's JSON does not follow the rules of other protobuf messages: it has floating-point numbers, values of
+any type, names that are not identifiers (`$ref`), and fields that hold either a schema or something else. So
+the general encoder and decoder leave the whole schema to this module. A value of any type, such as a
 `default`, is stored as text in the field `raw` of a message named JSON.
 
-`large_json` is a replacement for the module `json`, with the same results.
+`large_json` gives the same results as the module `json`, but in a worker thread it does not hog the GIL.
 """
 
 import math
@@ -18,16 +18,16 @@ from google.protobuf.descriptor import FieldDescriptor
 from orchestra.base import large_json
 from orchestra.objects.codec.problems import TYPE_INVALID, UNKNOWN, MapKey, describe_value
 
-# The limit for nested protobuf messages. Protobuf's parsers reject more than 100 levels, and a schema is sent
-# inside other messages. Each level of `properties` nests two messages: a map entry, and the schema in it.
+# How deep the protobuf messages of a schema may nest. Protobuf's parsers reject more than 100 levels, and a
+# schema is sent inside other messages. Each level of `properties` nests two: a map entry, and its schema.
 DEPTH_MAX: Final = 80
 TOO_DEEP: Final = f"is nested too deeply: a schema has at most {DEPTH_MAX // 2} levels"
 
 # The path to a value as a linked list: (the parent's path, the last component). A component is a field name,
 # a list index, or a MapKey: a string that errors show in brackets, like `size` in `properties[size]`.
 _PathLink: TypeAlias = Any
-# A callback that takes a problem's path, text and reason. The reason is that of a Kubernetes field error:
-# TYPE_INVALID is "FieldValueTypeInvalid", and UNKNOWN is "FieldValueUnknown".
+# A callback that takes a problem's path, text and reason. The reason is TYPE_INVALID for a bad value, or
+# UNKNOWN for a field name that does not exist.
 ReportProblem: TypeAlias = Callable[[_PathLink, str, str], None]
 
 # The union messages, which hold either a `schema` or a list or boolean. Each maps to the name of its field

@@ -8,9 +8,10 @@ from orchestra.base.records import dataclass
 # Kubernetes' reasons for a field error.
 INVALID: Final = "FieldValueInvalid"
 TYPE_INVALID: Final = "FieldValueTypeInvalid"
-UNKNOWN: Final = "FieldValueUnknown"
 REQUIRED: Final = "FieldValueRequired"
 NOT_SUPPORTED: Final = "FieldValueNotSupported"
+# The reason for a field name that does not exist, such as a misspelled one. Kubernetes has no such reason.
+UNKNOWN: Final = "FieldValueUnknown"
 
 # The most problems that are collected for one object.
 PROBLEMS_MAX: Final = 1000

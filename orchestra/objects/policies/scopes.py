@@ -1,7 +1,7 @@
 """The scopes of a ResourceQuota (spec.scopes and spec.scopeSelector), which restrict it to some objects.
 
-The module `quotas` uses them to decide which pods and PersistentVolumeClaims count against a quota. The
-validation of a ResourceQuota uses them to check the scopes that it names.
+`quotas.py` uses the scopes to decide which pods and PersistentVolumeClaims count against a quota. The
+validation of a ResourceQuota checks the quota's scopes against `SCOPES`.
 """
 
 from collections.abc import Callable, Mapping

@@ -30,8 +30,8 @@ class ValidationBudget:
         # This context variable is true during the first attempt, on the event loop.
         self._is_inline = IS_INLINE.get()
         self._steps_left = _INLINE_STEPS_MAX if self._is_inline else steps
-        # A cost of QUICK_COST is about ten milliseconds of evaluation. REQUEST_COST_MAX is the full budget of
-        # one API request.
+        # QUICK_COST is enough for about ten milliseconds of evaluation. REQUEST_COST_MAX is the full budget
+        # of one API request.
         self.cel_budget = cel.CostBudget(cel.QUICK_COST if self._is_inline else cel.REQUEST_COST_MAX)
 
     def spend(self, steps: int) -> None:
@@ -51,6 +51,6 @@ class ValidationBudget:
         self.spend(10 + instructions // 2)
 
     def raise_if_inline(self) -> None:
-        """Raises TooSlowForInline on the event loop, where an exceeded budget means a retry in a thread."""
+        """Raises TooSlowForInline if this validation runs on the event loop. Call it when out of budget."""
         if self._is_inline:
             raise TooSlowForInline

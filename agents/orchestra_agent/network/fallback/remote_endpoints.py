@@ -1,9 +1,9 @@
 """Lets a node that has no routes to pod addresses reach the pods of other nodes, through their node ports.
 
-In one Orchestra cluster, some nodes may give pods addresses from a pod CIDR while others have no pod network.
-A node of the second kind serves Services with a userspace proxy (`services.py`), and Ingresses with a reverse
-proxy. Both proxies replace an endpoint in another node's pod CIDR by the Service's node port at that node.
-That replacement is called a *detour*. This module does no I/O.
+In one Orchestra cluster, some nodes may give pods addresses from a pod CIDR, while on others the pods use the
+machine's network and have no IP of their own. A node of the second kind serves Services with a userspace
+proxy (`services.py`), and Ingresses with a reverse proxy. Both proxies replace an endpoint in another node's
+pod CIDR by the Service's node port at that node. That replacement is called a *detour*.
 """
 
 from collections.abc import Callable, Iterable

@@ -34,8 +34,9 @@ def encode_services(services: Iterable[core.Service], slices: Iterable[discovery
 def _strip_metadata(obj: core.Service | discovery.EndpointSlice) -> None:
     metadata = obj.metadata
     metadata.resourceVersion = ""
-    # The annotation WAKES must stay. It marks the EndpointSlices of a Service that may be scaled to zero, so
-    # that the agent makes new connections wait until the Service has a ready endpoint.
+    # Orchestra can scale an idle workload to zero, and start it again at the next connection. The annotation
+    # WAKES marks the EndpointSlices of such a workload's Service. It must stay, so that the agent makes new
+    # connections wait until the Service has a ready endpoint.
     for name in set(metadata.annotations) - {WAKES}:
         del metadata.annotations[name]
     del metadata.managedFields[:]

@@ -59,8 +59,9 @@ def security_of(
 ) -> Security:
     """Returns the user and the privileges of a container. Raises: SecurityFailure.
 
-    agent_user: the container's default uid. It is 0 if the agent is root, or if a rootless agent runs an
-        image and can map other users with /etc/subuid. Otherwise it is the agent's own uid on the machine.
+    agent_user: the container's default uid. It is 0 if the agent is root. If the agent is rootless (runs as
+        an ordinary user), it is the agent's own uid on the machine, with one exception: it is 0 for a
+        container that runs an image, if the agent can map other users with /etc/subuid.
     image_user: the image's USER. It applies only if `agent_user` is 0, because changing users needs root.
     of_image: whether the container's root file system is its image, rather than the node's files.
     """
@@ -126,8 +127,8 @@ def security_of(
         # If a volume covers /etc/passwd or /etc/group, this tells the runtime to look up the user and the
         # groups in the image's own files underneath.
         hides_accounts=of_image and any(map(_hides_account_files, container.volumeMounts)),
-        # Orchestra runs HAProxy as a static pod to serve Ingresses. Its capabilities are ambient (see
-        # capabilities(7)), so that it has them without being root.
+        # The ingress proxy is HAProxy, which Orchestra runs as a static pod. Its capabilities are ambient
+        # (see capabilities(7)), so that it has them without being root.
         is_ambient=is_ingress_proxy(pod),
         # HAProxy also runs with SCHED_BATCH (see sched(7)). Otherwise it preempts a backend pod whenever that
         # pod sends it a response, which lowered the measured throughput by a third.

@@ -46,26 +46,27 @@ _FSYNCS_MAX: Final = 200
 _O_PATH_NOFOLLOW: Final = os.O_PATH | os.O_NOFOLLOW
 
 
-def receive_tree(frames: FrameStream, root: Path, hashes: Path, disk_budget: DiskBudget) -> str:
+def receive_tree(frames: FrameStream, root: Path, hashes_file: Path, disk_budget: DiskBudget) -> str:
     """Makes `root` equal to the sender's tree, and returns its checksum.
 
     It returns once the copy is on disk and has the same checksum as the sender's. The caller must then
-    confirm the copy, by sending the checksum back in an `end` frame. `hashes` is the file that caches the
-    block hashes of the files in `root`.
+    confirm the copy, by sending the checksum back in an `end` frame. `hashes_file` caches the block hashes of
+    the files in `root`. `disk_budget` measures how much can be written before the disk is so full that the
+    node is about to evict pods.
 
     Raises: OrchestraError, OSError; tree.NoSpaceForCopy as soon as `disk_budget` is used up.
     """
-    # The file of hashes is absent while a copy is under way. If it is missing now, an earlier copy was
-    # interrupted, and what it wrote may not be on disk.
-    was_interrupted = not hashes.exists() and any(root.iterdir())
-    local_tree, hash_cache = _scan_tree(root, tree.load_hashes(hashes), touched=set())
+    # This function removes `hashes_file` before it writes, and saves it again at the end. So if `root` has
+    # files but `hashes_file` is missing, an earlier copy was interrupted, and its writes may not be on disk.
+    was_interrupted = not hashes_file.exists() and any(root.iterdir())
+    local_tree, hash_cache = _scan_tree(root, tree.load_hashes(hashes_file), touched=set())
     for entry in local_tree.values():
         frames.send(entry=entry)
     # `room` is [bytes, inodes] that this disk can spare. The sender checks that the copy fits before it
     # sends anything. Only the presence of `end` matters here, since there is no checksum yet.
     frames.send(end="", room=disk_budget.remaining())
-    hashes.unlink(missing_ok=True)
-    tree.sync_directory(hashes.parent)
+    hashes_file.unlink(missing_ok=True)
+    tree.sync_directory(hashes_file.parent)
     with contextlib.closing(_Writer(root, local_tree, disk_budget)) as writer:
         while True:
             frame = frames.receive()
@@ -79,7 +80,7 @@ def receive_tree(frames: FrameStream, root: Path, hashes: Path, disk_budget: Dis
             "the copy has another checksum than the volume: "
             "the disk is faulty, or its file system does not keep owners, modes, exact times or attributes"
         )
-    tree.save_hashes(hashes, hash_cache)
+    tree.save_hashes(hashes_file, hash_cache)
     tree.sync_directory(root.parent)
     return frame.end
 
@@ -180,7 +181,7 @@ class _Writer:
             yield safe_path
 
     def _create(self, entry: Entry) -> None:
-        # This fails with ENOSPC if the disk is so full that the node is about to evict pods.
+        # This fails with ENOSPC if the budget has no room for another file.
         self._disk_budget.check()
         with self._safe_path_for_change(entry.path) as safe_path:
             _remove(safe_path)

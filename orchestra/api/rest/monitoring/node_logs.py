@@ -1,7 +1,7 @@
 """`nodes/NAME/proxy/logs/`: answers with a file or a directory of a node's log folder, as a kubelet does.
 
-`kubelet.py` calls `answer`. The node agent (Orchestra's kubelet) reads the folder, and rejects a path that
-leads out of it.
+The API server emulates the kubelet's endpoints in `kubelet.py`, which calls `answer`. The node agent
+(Orchestra's kubelet) reads the folder, and rejects a path that leads out of it.
 """
 
 import asyncio
@@ -18,8 +18,8 @@ from orchestra.base.errors import BadRequest, Forbidden, NotFound, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
 
 _PATH_BYTES_MAX: Final = 4096
-# Pods write these files. A browser must not interpret one as HTML, because its scripts would then run with
-# the same origin as Orchestra's web dashboard.
+# Pods control the content of their logs. A browser must not interpret a log as HTML, because its scripts
+# would then run with the same origin as Orchestra's web dashboard.
 _NO_SNIFFING: Final = ("x-content-type-options", "nosniff")
 
 
@@ -27,7 +27,7 @@ async def answer(call: RestCall, pod_streams: PodStreams) -> HttpResponse | None
     """Answers a GET of `logs` or of a path below it. Raises: ApiError, ConnectionError.
 
     `pod_streams` opens streams to node agents, here for the node's logs. The result is a redirect, or None
-    once the content has been written to `call.request`.
+    once the response has been sent through `call.request`, the HTTP exchange with the client.
     """
     request = call.request
     # `call.target` is the parsed URL. This is the part of its path after "/proxy", still percent-encoded.

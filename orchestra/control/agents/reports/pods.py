@@ -100,7 +100,8 @@ class PodReportWriter:
         self._idle = asyncio.Event()
         self._idle.set()
         self._begun = asyncio.Event()
-        # Uids of pods that have stopped, as the agent reported, and are still in the API.
+        # The uids of pods that the agent has reported as `finished`, and that are still in the API.
+        # `pod_stopping` uses them to remove such a pod when it gets its deletionTimestamp.
         self._finished: set[str] = set()
         # Called when reports are queued, so that the session can start run() only when there is work.
         self.on_work: Callable[[], None] | None = None
@@ -157,11 +158,11 @@ class PodReportWriter:
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        # The writes pass admission as the user system:node:NAME. The object store calls `waiting` before a
-        # write waits for an admission webhook, so a slow webhook does not use up the write slots.
+        # `author` is the identity that admission sees: the user system:node:NAME. The object store calls its
+        # `waiting` before it waits for an admission webhook, so a slow webhook does not use up write slots.
         author = replace(authors.node_author(self._node), waiting=self._release_write_slot)
         # This calls `_step` in a loop, normally in one task. When a call has to wait for a webhook or a
-        # retry, a second task takes over the loop, so that other pods' reports are not held up.
+        # retry, a new task takes over the loop, so that other pods' reports are not held up.
         await run_workers(self._step, count=1, author=author)
 
     async def _step(self) -> None:
@@ -235,7 +236,7 @@ class PodReportWriter:
             # When the ingress proxy's pod is replaced, the old and the new pod report at about the same time.
             # Both have the same mirror pod name, so their writes must stay in order.
             async with self._ingress_proxy_lock:
-                # EXEMPT is the API server's own identity, marked as exempt from admission.
+                # EXEMPT is an identity whose writes skip admission.
                 with authors.writing_as(authors.EXEMPT):
                     await self._write_mirror(report)
             return
@@ -255,8 +256,9 @@ class PodReportWriter:
     def _is_for_ingress_proxy(self, report: agent.PodReport) -> bool:
         """Whether a report is for one of the static pods that run the node's ingress proxy.
 
-        They are named orchestra-proxy-NODE and, for a helper on rootless nodes, orchestra-relay-NODE. Their
-        mirrors skip admission: the pods run in any case, so a rejection would only hide them.
+        That is Orchestra's built-in reverse proxy for Ingresses and Gateways, orchestra-proxy-NODE. If the
+        agent is not root, a second pod, orchestra-relay-NODE, forwards the node's ports to it. The mirrors of
+        both skip admission: the pods run in any case, so a rejection would only hide them.
         """
         names = (proxy_name(prefix, self._node) for prefix in (PROXY, RELAY))
         return (

@@ -3,13 +3,14 @@
 `DefinitionsReconciler` combines Kubernetes' naming and establishing controllers. `CleanupReconciler` is its
 CRD finalizer. Every master (API server) serves a custom kind once the definition is Established.
 `context.objects` is the store of API objects. Its `mutate` reads an object, applies a function to it, and
-writes it back. Definitions are cluster-scoped, so their namespace argument is "".
+writes it back unless the function returns False. Definitions are cluster-scoped, so their namespace argument
+is "".
 
 When a reconciler starts, the controller framework waits for its `informers` to sync, and queues `all_keys()`.
 
-A definition's *names* are those in its `spec.names`: the plural, singular, short names, kind and list kind. A
+A definition requests *names* in its `spec.names`: the plural, singular, short names, kind and list kind. A
 *name key* is a string such as `example.com/kind/Widget` that identifies one of these within an API group.
-Only one definition may hold each.
+Only one definition may hold each. The queue keys of both reconcilers are the definitions' `metadata.name`.
 """
 
 import asyncio
@@ -62,7 +63,7 @@ def _group_if_refused(definition: apiextensions.CustomResourceDefinition) -> lis
 
 
 class DefinitionsReconciler:
-    """Accepts a definition's names and marks it Established, in one write. Queue keys are `metadata.name`."""
+    """Accepts the names that a definition requests and marks it Established, in one write."""
 
     def __init__(self, context: ControllerContext) -> None:
         # `rng` is the random generator for the jitter of retries.
@@ -78,7 +79,7 @@ class DefinitionsReconciler:
         self.informers = (self._definitions,)
 
     def all_keys(self) -> list[str]:
-        """Returns all definitions' names, oldest first, so that the oldest definition wins a conflict."""
+        """Returns the keys of all definitions, oldest first, so that the oldest wins a conflict."""
         found = sorted(self._definitions.list(), key=lambda each: each.metadata.creationTimestamp.seconds)
         return [each.metadata.name for each in found]
 
@@ -100,7 +101,7 @@ class DefinitionsReconciler:
         """Writes the definition's status if it has to change."""
         if self._status_update(key) is None:
             return DONE
-        # A definition's name is PLURAL.GROUP.
+        # A definition's `metadata.name` is PLURAL.GROUP.
         group = key.partition(".")[2]
         async with self._group_locks.setdefault(group, asyncio.Lock()):
             # The cache must show all names that earlier writes have assigned, including writes that failed
@@ -171,7 +172,7 @@ class CleanupReconciler:
 
     def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None and old is not None:
-            # A kind's `resource` is PLURAL.GROUP, which is also the name of its definition.
+            # A kind's `resource` is PLURAL.GROUP, which is also the `metadata.name` of its definition.
             definition_name = kind_of(old).resource
             if _needs_cleanup(self._definitions.get("", definition_name)):
                 self.queue.add(definition_name)
@@ -187,8 +188,8 @@ class CleanupReconciler:
         kind = self._objects.defined.kind_of(definition)
         if kind is not None:
             if await self._has_objects(kind) and not await self._delete_objects(definition, kind):
-                # The removal of an object normally queues the definition, and `cooldown_ns` spaces those
-                # reconciles out. The timer is a fallback, in case the kind's informer misses a removal.
+                # Each removal of an object queues the definition, and `cooldown_ns` is the minimum time until
+                # the next reconcile. The requeue is a fallback, in case the kind's informer misses a removal.
                 return ReconcileResult(requeue_after_ns=_RECHECK_NS, cooldown_ns=_COOLDOWN_NS)
             now_ns = self._clock.monotonic_ns()
             empty_for_ns = now_ns - self._empty_since_ns.setdefault(key, now_ns)
@@ -208,7 +209,7 @@ class CleanupReconciler:
     async def _delete_objects(self, definition: apiextensions.CustomResourceDefinition, kind: Kind) -> bool:
         """Deletes all objects of the kind, and returns whether they are gone."""
         try:
-            # Writes as EXEMPT bypass admission webhooks, as these deletes do in Kubernetes. A webhook's
+            # The identity EXEMPT bypasses admission webhooks, as these deletes do in Kubernetes. A webhook's
             # server is often uninstalled before the definitions, and its absence would block the deletes.
             with writing_as(EXEMPT):
                 await self._objects.delete_collection(kind)

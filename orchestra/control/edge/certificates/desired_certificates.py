@@ -4,6 +4,8 @@ Orchestra issues certificates itself, much as cert-manager does. An object reque
 `orchestra.dev/certificate` (`https.CERTIFICATE`). Its value is the issuer: `acme` (such as Let's Encrypt),
 `cluster` (the cluster's own CA, for private names such as those under .lan), or `auto`, which chooses by the
 host names. `none` requests nothing. `controllers.py` and `issuer.py` call these functions, which do no I/O.
+
+`is_served_by_orchestra` is false for an object whose class belongs to another Ingress or Gateway controller.
 """
 
 import re
@@ -26,6 +28,7 @@ OBJECT_HOSTS_MAX: Final = 200
 _NAMED_MAX: Final = 10_000
 # A rough match for an IPv4 or IPv6 address.
 _ADDRESS: Final = re.compile(r"[0-9.]+|.*:.*")
+# How many problems a summary lists.
 _PROBLEMS_MAX: Final = 3
 
 
@@ -33,10 +36,10 @@ _PROBLEMS_MAX: Final = 3
 class DesiredCertificates:
     """The certificates that one Ingress or Gateway requests."""
 
-    # All hosts that the object names, even if it requests no certificate. They matter because a host belongs
-    # to the namespace that named it earliest, and no other gets a certificate for it (see `requesters.py`).
+    # All hosts that the object names, even if it requests no certificate. The first namespace to name a host
+    # owns it, and only the owner gets a certificate for it (see `requesters.py`).
     named_hosts: set[str] = field(default_factory=set)
-    # AUTO, ACME or CLUSTER. It is "" if the object requests nothing.
+    # "auto", "acme" or "cluster". It is "" if the object requests nothing.
     issuer: str = ""
     # The hosts for each Secret, by the Secret's name.
     secrets: dict[str, set[str]] = field(default_factory=dict)
@@ -134,7 +137,7 @@ def of_gateway(
 
 
 def resolve_issuer(requested: str, hosts: Iterable[str]) -> str:
-    """Resolves AUTO: to CLUSTER if all hosts are private names, and otherwise to ACME."""
+    """Resolves "auto": to "cluster" if all hosts are private names, and otherwise to "acme"."""
     if requested != https.AUTO:
         return requested
     return https.CLUSTER if all(map(https.is_private_host, hosts)) else https.ACME

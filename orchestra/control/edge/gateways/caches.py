@@ -21,7 +21,7 @@ from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 
 # The Gateway API's CustomResourceDefinitions are applied together. Waiting this long after the first change
-# avoids a restart for each of them.
+# avoids restarting the informers for each of them.
 _SETTLE_SECONDS: Final = 0.1
 
 # A coroutine function that gets the informers by the name of their kind. They may not have synced yet.
@@ -36,17 +36,17 @@ async def run_with_caches(
     Whenever the CustomResourceDefinition of one of these kinds changes, `reader` is cancelled and started
     again with new informers. `name` is the name of the task that runs `reader`.
     """
-    redefined = asyncio.Event()
+    definition_changed = asyncio.Event()
 
     def kind_changed(kind: Kind) -> None:
         if kind.group == GROUP and kind.kind in kinds:
-            redefined.set()
+            definition_changed.set()
 
     # `objects.kinds` is the registry of all kinds. `follow` reports each that is added, replaced or removed.
     unfollow = objects.kinds.follow(kind_changed)
     try:
         while True:
-            redefined.clear()
+            definition_changed.clear()
             # `in_group` returns the kind of this name in the Gateway API's group, or None if not installed.
             defined: Iterable[Kind[Any]] = filter(
                 None, (objects.kinds.in_group(GROUP, each) for each in kinds)
@@ -58,7 +58,7 @@ async def run_with_caches(
                 for kind, cache in caches.items():
                     tasks.start(f"informer/{kind}", cache.run)
                 tasks.start(name, partial(reader, caches))
-                await redefined.wait()
+                await definition_changed.wait()
                 await asyncio.sleep(_SETTLE_SECONDS)
     finally:
         unfollow()
@@ -68,6 +68,6 @@ def _trim(obj: custom.CustomObject) -> custom.CustomObject:
     """Returns a smaller copy for the cache, without managedFields and kubectl's last-applied annotation."""
     trimmed = copy_of(obj)
     trimmed.metadata.annotations.pop(LAST_APPLIED, None)
-    # `compact` clears managedFields and returns a fresh copy, since a protobuf message keeps the memory of
-    # cleared fields.
+    # `compact` clears managedFields. It then copies the message, because protobuf does not free the memory of
+    # cleared fields while the message exists.
     return compact(trimmed)

@@ -2,7 +2,8 @@
 
 The filters return only kube-scheduler's short messages, such as "Insufficient cpu". NodeExaminer recognizes
 each message and adds the details. They appear in `orchestra why`, a command that explains why a pod is
-pending, and in the scheduler's Event about the "nearest" node, which comes closest to fitting.
+pending. The scheduler also records an Event on a pending pod, with the details for the "nearest" node: the
+one that comes closest to fitting.
 
 A `PodShape` is a summary of a pod for the scheduler: its requests, tolerations, node affinity and so on.
 """
@@ -39,7 +40,7 @@ _REASONS_MAX: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class RejectionReason:
-    """One thing that keeps a pod off a node, or off all nodes."""
+    """One thing that keeps a pod off a node, such as a taint, or off all nodes, such as a scheduling gate."""
 
     # A category such as "resource", "taint", "label" or "spread", for the JSON output of `orchestra why`.
     kind: str
@@ -112,11 +113,11 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 
 
 class NodeExaminer:
-    """Finds each node's reasons to reject one pod. It only reads, so it may share the scheduler's state.
+    """Finds each node's reasons to reject one pod. It changes nothing, so it can use the scheduler's cache.
 
     cycle: runs the scheduler's filters for a pod. `cycle.view` is the scheduler's cache of nodes and pods.
-    name_of: returns the name of a pod by its uid. If it is None, the reasons are redacted for a user who may
-        see only this pod: they omit other pods' names and selectors, and the values of node labels.
+    name_of: a function that returns the name of a pod by its uid. Pass None for a user who may see only this
+        pod. The reasons then omit other pods' names and selectors, and the values of node labels.
     space: (needed bytes, free bytes) by node name, for the nodes that lack disk space for the pod's
         PersistentVolumeClaims.
     """
@@ -238,12 +239,12 @@ class NodeExaminer:
     def _rule(self, violation: RuleViolation) -> RejectionReason:
         """Describes a violated affinity, anti-affinity or spread rule."""
         # violation.exclusion: a filter's record of a rule that rejects nodes. It has:
-        #   .rule: the affinity term or spread constraint (`key` is its topologyKey), or None if a selector is
-        #       invalid.
+        #   .rule: the affinity term or spread constraint, or None if a selector is invalid. Its `key` is the
+        #       topologyKey, and its `scope.selector` is the labelSelector.
         #   .reason: the filter's message.
         #   .min_count: for a spread constraint, the number of matching pods in the emptiest domain.
         # violation.domain: the node's value of the rule's topology key, or None if it lacks that label.
-        # violation.count: the number of pods in that domain that match `rule.scope.selector`.
+        # violation.count: the number of pods in that domain that match the labelSelector.
         # violation.pods: the uids of the first few of those pods.
         exclusion = violation.exclusion
         rule = violation.exclusion.rule

@@ -20,8 +20,8 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "own mounts to the node.",
         "name": "The volume's name.",
         "readOnly": "Whether the mount is read-only.",
-        # Unlike Kubernetes, Orchestra can run a container without an image: it runs a program that is
-        # installed on the node. Its read-only mounts are recursive regardless of this field.
+        # Unlike Kubernetes, Orchestra can run a container without an image. Such a container runs a program
+        # that is installed on the node.
         "recursiveReadOnly": "Enabled or IfPossible makes the mounts below a read-only mount read-only too. "
         "In a container without an image, they always are.",
         "subPath": "A path in the volume to mount instead of its root. A file that is mounted this way does "
@@ -179,7 +179,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "ResourceFieldSelector": {
         "": "A limit or request of a container.",
-        # A downwardAPI volume has to name the container. In `env`, it defaults to the variable's container.
+        # "In a variable" means in `env`, where it defaults to the container that has the variable.
         "containerName": "The container. Optional in a variable.",
         "divisor": "The unit of the value, such as 1m or 1Mi. Default 1.",
         "resource": "limits.cpu, requests.memory and others. An unset limit is the node's allocatable "

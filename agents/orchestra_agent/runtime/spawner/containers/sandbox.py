@@ -1,7 +1,7 @@
 """The spawner's record of a pod's sandbox, which is what the pod's containers share.
 
-The spawner is the process that starts a node's containers and is their parent. `forker.py` fills the record
-in.
+The spawner is the process that starts a node's containers and is their parent. `forker.py` sets the record's
+attributes when it creates the sandbox.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Sandbox(Serializable):
         # The files that all of the pod's containers share, such as /etc/hosts and /dev/shm. None if the node
         # runs containers without Linux namespaces.
         self.rootfs: PodRootfs | None = None
-        # hostPID.
+        # The pod's `hostPID`: whether its containers are in the node's PID namespace.
         self.host_pids = False
         # (file descriptor, CLONE_NEW* flag) of the pod's own UTS, IPC and network namespaces.
         self.namespaces: list[tuple[int, int]] = []
@@ -37,7 +37,7 @@ class Sandbox(Serializable):
         # With shareProcessNamespace, descriptors of the PID namespace and of its pause process. Otherwise -1.
         self.pid_namespace = -1
         self.pause_pidfd = -1
-        # The mount points of its emptyDir volumes in memory.
+        # The mount points of the pod's emptyDir volumes with `medium: Memory`.
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []
@@ -45,7 +45,8 @@ class Sandbox(Serializable):
         # is the control plane's promise not to start a replacement for the pod on another node before a
         # certain time. So the pod never runs at the same time as its replacement. See `server/lease.py`.
         self.leased = False
-        # Whether the lease has expired for this pod. No container may then start in this sandbox.
+        # Whether the node's lease has expired while this pod was `leased`. If so, no container may start in
+        # this sandbox any more.
         self.lease_over = False
 
     @classmethod

@@ -6,7 +6,7 @@ the last copy, so it happens only if all of these hold:
 
 - The replica's state is not `OWED`. In that state the pods have stopped gracefully, but their last writes are
   not copied yet. (In the state `WHOLE`, the replica has all writes.)
-- A pod is waiting for the volume.
+- A pod needs the volume, and none of the pods that use it is still bound to the lost node.
 - The pod can run on the new node with all its claims. So the volume's whole *colocation group*, which is all
   volumes that share pods with it, goes to one node. `observed.group.pods` are the pods of the group.
 
@@ -20,8 +20,9 @@ clean-ups. Each (`Cleanup`) names a node and the folders to `remove` there. If i
 retains old data of the volume as a snapshot or a replica.
 
 `planner.py` calls these pure functions with a `VolumeObserved`: all that is known about one volume and the
-cluster at one moment. The planned step is a `Wait` (until a time or a change), a `Write` of a new record, or
-a `RunJob`, for which agents run commands.
+cluster at one moment. Its `node` is the node that has the volume's data, and `copies()` returns the record.
+The planned step is a `Wait` (until a time or a change), a `Write` of a new record, or a `RunJob`, for which
+agents run commands (no Kubernetes Job is involved).
 """
 
 from dataclasses import replace
@@ -46,7 +47,7 @@ from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 # The key under which `VolumeObserved.failures` counts the failures of copying a replica to another node.
-_JOB: Final = "relocation"
+_RELOCATION_JOB: Final = "relocation"
 
 
 def plan(observed: VolumeObserved) -> CopyStep:
@@ -58,9 +59,9 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if not node:
         return Wait()
     members = _members_on_same_node(observed)
-    # A lost node may only be cut off, and still run the pods. So wait until `dead_at_ns`. By then, the node
-    # has been lost for the `failoverSeconds` of the volume's StorageClass, and its agent has had time to stop
-    # the pods that have the annotation `orchestra.dev/at-most-one: "true"`.
+    # A lost node may only be cut off, and still run the pods. `dead_at_ns` returns the earliest time for a
+    # failover. By then, the node has been lost for the `failoverSeconds` of the volume's StorageClass, and
+    # its agent has had time to stop the pods that have the annotation `orchestra.dev/at-most-one: "true"`.
     failover_at_ns = max(each.dead_at_ns(lost_since_ns) for each in members)
     if observed.now_ns < failover_at_ns:
         return Wait(failover_at_ns)
@@ -71,8 +72,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     if any(_replica_node(each) != node for each in members):
         # Wait until the replicas of the other volumes have reached that node too.
         return Wait()
-    # `give_up` marks an unfinished task as failed, which also ends its hold. That goes into the same write
-    # that begins the failover, so that no pod can start in between.
+    # `give_up` marks an unfinished task as failed, which would end the volume's hold. Its result goes into
+    # the same write that begins the failover, so that no pod can start in between.
     ended = tasks.give_up(observed, f'node "{observed.node}" is lost') if copies.task else Write(copies)
     when = format_seconds(copies.replica.time)
     task_id = observed.volume.metadata.resourceVersion
@@ -210,7 +211,7 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
         sender=copies.replica.node, source=COPY_FOLDER, receiver=node, target=COPY_FOLDER
     )
     # The step is a Wait if one of the two nodes is disconnected, or during the back-off after a failure.
-    return observed.run_or_wait(RunJob(_JOB, [commands], partial(_record_relocation, copies)))
+    return observed.run_or_wait(RunJob(_RELOCATION_JOB, [commands], partial(_record_relocation, copies)))
 
 
 def _record_relocation(copies: Copies, result: CopyResult) -> Write:

@@ -1,7 +1,8 @@
 """Plans the next step in copying the data of a PersistentVolume, which is stored on one node's disk.
 
 Users can request "tasks": to move the volume to another node, to take a snapshot, or to restore one. A volume
-may also have a replica, a periodic copy on a second node, to which it fails over if its own node is lost.
+may also have a replica: a periodic copy on a second node. The volume fails over to its replica if its own
+node stays disconnected from the control plane.
 
 The volume copy controller calls `plan`, which is pure, with the volume's current state (`VolumeObserved`). It
 asks four planners for a step, in order of priority: for a failover, for the clean-up of outdated data on
