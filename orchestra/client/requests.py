@@ -28,7 +28,7 @@ def kind_fields(kind: Kind | str) -> dict[str, Any]:
     that includes its API group, such as `widgets.example.com`, for the server to resolve. Raises: NotFound.
     """
     if isinstance(kind, CustomKind):
-        # `served` is the server's description of the kind. Its `resource` is like `widgets.v1.example.com`.
+        # This name also has the version, as in `widgets.v1.example.com`.
         return {"resource": kind.served.resource}
     # A custom kind's group always contains a dot, so PLURAL.GROUP has at least two. So do some built-in
     # names, such as `ingresses.networking.k8s.io`. `kind_named` finds only built-in kinds.
@@ -58,8 +58,8 @@ def from_envelope(
 ) -> ObjectOrAnyT:
     """Returns the object in a response's envelope.
 
-    like: the kind or the object that the caller has passed. A custom resource is returned as a ParsedObject
-    if `like` is a ParsedObject or a CustomKind, and otherwise as a dictionary.
+    `like` is the kind or the object that the caller has passed. A custom resource is returned as a
+    ParsedObject if `like` is a ParsedObject or a CustomKind, and otherwise as a dictionary.
     """
     obj: ObjectOrAnyT
     if envelope.HasField("custom"):

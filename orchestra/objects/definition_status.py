@@ -1,8 +1,8 @@
 """Reads and sets the status conditions of a CustomResourceDefinition.
 
-The API server sets these conditions when a definition is created or deleted. The controllers in
-`control/controllers/custom_resources` keep them up to date. Each API server reads Established to decide
-whether it serves the custom kind.
+The API server sets Terminating when a definition is deleted. All other changes of the conditions come from
+the controllers in `control/controllers/custom_resources`. Each API server reads Established to decide whether
+it serves the custom kind.
 """
 
 from typing import Final, NamedTuple

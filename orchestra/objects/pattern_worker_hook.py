@@ -26,7 +26,7 @@ class PatternWorker:
     """Holds the function that sends a regular expression to the worker process."""
 
     # This is `pattern_worker.compile_and_match` in a master. It is None in other programs, which compile
-    # every expression themselves. The arguments are the expression, RE2's memory limit in bytes, the text,
-    # and the largest number of matches to find. The function returns None if the worker exceeds its CPU time
-    # limit.
+    # every expression themselves. The arguments are the expression, RE2's memory limit in bytes, the text to
+    # search, and the largest number of matches to find. The function returns None if the worker exceeds its
+    # CPU time limit.
     ask: ClassVar[Callable[[bytes, int, bytes, int], PatternAnswer | None] | None] = None

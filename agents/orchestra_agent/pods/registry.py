@@ -1,8 +1,8 @@
 """The node agent's registry of the pods on its node, each with its worker (the task that runs the pod).
 
 The rest of the agent finds workers here, and sends them messages through `tell`. Each worker reads them from
-its `mailbox`, a queue. Its `state` is the state of the pod's lifecycle, in which the stage CLOSED means that
-the pod has ended, and `deleted` that its deletion has been requested.
+its `mailbox`, a queue. A worker's `state.stage` is CLOSED once its pod has ended, and its `state.deleted` is
+true once the pod's deletion has been requested.
 
 A pod that has ended stays on the node until it is deleted. To save memory, older ones are packed: the worker
 is replaced by its serialized state (`packed.py`), and is rebuilt when it is needed again.
@@ -45,8 +45,8 @@ class PodRegistry:
     """
 
     def __init__(self, supervisor: Supervisor) -> None:
-        # Runs each worker as a named task, and restarts it after a crash. `forget(name)` lets the task run to
-        # its end, and then removes it from the supervisor's list.
+        # Runs each worker as a named task, and restarts it after a crash. `forget(name)` does not cancel the
+        # task. It only removes it from the supervisor's list once it has ended.
         self._supervisor = supervisor
         # Each pod is either in `_workers` or in `_packed`.
         self._workers: dict[str, PodWorker] = {}
@@ -81,7 +81,7 @@ class PodRegistry:
         surplus = min(len(self._ended) - ENDED_WORKERS_MAX, _PACKED_AT_ONCE)
         for uid, worker in list(itertools.islice(self._ended.items(), max(0, surplus))):
             if worker.state.deleted or is_static(worker.pod):
-                # A static pod is never packed, nor is a pod that is being deleted. Both keep their workers.
+                # Never pack a static pod, or a pod that is being deleted. Its worker stays in `_workers`.
                 del self._ended[uid]
             elif worker.is_idle:  # It has neither queued messages nor background tasks.
                 from orchestra_agent.pods.packed import PackedPod

@@ -2,7 +2,7 @@
 
 It wraps each method of a service so that:
 
-- an ApiError becomes a gRPC status with details;
+- an ApiError becomes a gRPC status with google.rpc error details;
 - an unexpected exception becomes INTERNAL, and its traceback appears only in the log;
 - a unary call has a deadline even if the caller has set none;
 - a stream ends with UNAVAILABLE when the server stops.
@@ -65,7 +65,7 @@ class ListenError(OrchestraError):
 class RpcServer:
     """A gRPC server, with the standard health and reflection services.
 
-    keepalive: the HTTP/2 pings. The default detects a dead peer within 3 seconds.
+    keepalive: the settings for HTTP/2 pings. The default, SESSION_KEEPALIVE, detects a dead peer within 3 s.
     calls_max: the most concurrent calls, over all connections.
     translate: for exception types other than ApiError, a function that returns the ApiError for the caller.
     wall_ns: returns the time in nanoseconds since the epoch. That time is sent with each successful unary
@@ -117,8 +117,8 @@ class RpcServer:
         which is closed before the call ends. Both may return `bytes` instead of a message, and both receive
         their requests as `bytes` if they are decorated with `services.with_encoded_requests`.
 
-        `around` is a decorator for each method. A call passes `guard` first, then `around`, and then reaches
-        the handler.
+        `around` is a decorator for each method of this service. A call passes the constructor's `limit` and
+        `guard` first, then `around`, and then reaches the handler.
 
         Raises: TypeError if the servicer lacks a method.
         """
@@ -134,8 +134,8 @@ class RpcServer:
     def add_methods(self, service: ServiceDescriptor, methods: Iterable[Method]) -> None:
         """Adds a service without the wrapper that `add` puts around each handler.
 
-        A `Method` is a gRPC method's path together with its handler. These handlers must convert errors,
-        set a default deadline, and end their streams when the server stops.
+        A `Method` is a gRPC method's path together with its handler. Here each handler must itself
+        convert errors, set a default deadline, and end its streams when the server stops.
         """
         if self._guard is not None:
             methods = map(self._guard.protect, methods)
@@ -183,7 +183,7 @@ class RpcServer:
         # With `needs_origin`, each call knows the connection on which it arrived, from which the guard reads
         # the client certificate. `is_open` means that the guard admits all callers without authentication.
         server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
-        # The guard's TLS settings can change while the server runs.
+        # Pass the guard's new TLS settings to the engine whenever they change.
         self._guard.on_renewal(server.renew_tls)
         return server
 

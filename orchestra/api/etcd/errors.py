@@ -108,8 +108,8 @@ MISSING_LEADER_KEY: Final = RpcStatus(Code.UNKNOWN, '"leader" field must be prov
 WATCH_RANGE_EMPTY: Final = "mvcc: watcher range is empty"
 WATCH_DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
-# The status for each error type of the store and of changes to its Raft membership. `StoreUnavailable` is not
-# listed, because it has no fixed status: `handlers.py` chooses one.
+# The status for each error type of the store and of changes to its Raft membership. For the error that the
+# store is unavailable, `handlers.py` chooses the status.
 STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     mvcc.Compacted: COMPACTED,
     mvcc.FutureRevision: FUTURE_REVISION,

@@ -111,8 +111,8 @@ def _save_context(config: Config, name: str, context: Context) -> None:
 async def _import_contexts(session: Session) -> int:
     path = session.single_argument("FILE")
     config = load_config()
-    # `load_config` takes the path from this variable. For `config import ""` it would read the default file.
-    # Passing the directory "/" makes it fail instead.
+    # The argument of `load_config` is the environment, which defaults to `os.environ`. An empty path would
+    # make it read the default file, so `config import ""` passes the directory "/", which cannot be read.
     file_config = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT_PATH if path == "-" else path or "/"})
     if not file_config.contexts:
         raise OrchestraError(

@@ -98,8 +98,9 @@ def _install_nft(session: Session) -> None:
     if os.geteuid():
         raise UsageError("only root can install packages: run this as root, or without --fix")
     # `local_facts` inspects this machine. A finding is a problem, and its `fix` the command that solves it.
-    as_master_and_agent = MachinePurpose()
-    for finding in missing_nft_findings(local_facts(as_master_and_agent)):
+    # The default MachinePurpose says that the machine will run both a master and an agent.
+    purpose = MachinePurpose()
+    for finding in missing_nft_findings(local_facts(purpose)):
         if not finding.fix:
             raise OrchestraError(
                 "there is no apt-get, dnf or apk here: install the package nftables yourself"
@@ -183,7 +184,7 @@ async def _run_cluster(session: Session, objects: Sequence[ApiObject], stop: asy
         ],
         # A temporary data directory is not removed if persistent volumes have data in it.
         keeps_volumes=True,
-        # With several masters, also start a load balancer in front of them, as the cluster's API address.
+        # With several masters, also start a load balancer in front of them. Kubeconfigs get its address.
         balanced=True,
         verbosity=options.v,
         report=progress.say,
@@ -236,8 +237,8 @@ async def _bring_up(
         localhost_ingresses = LocalhostIngresses(
             client, haproxy, progress.say, creates_ingresses=session.options.localhost
         )
-        # `deploy` applies the objects and waits until they are ready. The Ingresses come last, because the
-        # first one starts HAProxy, which must not take a host port that an application needs.
+        # `deploy` applies the objects and waits until they are ready. Create the *.localhost Ingresses after
+        # that: an Ingress starts HAProxy, which must not take a host port that an application needs.
         services = await deploy(client, cluster, objects, progress.show, progress.say)
         await localhost_ingresses.create_for(services)
         # For each host name of the Ingresses, a line with its URL, or a warning.
@@ -358,7 +359,7 @@ COMMANDS = (
             REGISTRIES,
             Flag(
                 "localhost",
-                "Give the web Services of -f and --watch host names such as web.localhost.",
+                "Give host names such as web.localhost to the HTTP Services of -f and --watch.",
                 type="bool",
                 default=True,
             ),
@@ -366,8 +367,8 @@ COMMANDS = (
                 "watch", "A folder to run as an application, and to redeploy whenever a file in it is saved."
             ),
             Flag("app-port", "The port on which the watched program listens.", type="int", default=8080),
-            # How the watched folder is built: the base image, the build tool, ignored paths to include
-            # anyway, and the version of Python.
+            # How the watched folder is built: the base image, the build tool, paths to include although
+            # .dockerignore or .gitignore excludes them, and the version of Python.
             BASE,
             BUILDER,
             INCLUDE,

@@ -43,6 +43,6 @@ class BackupSettings:
     location: Location
     # How many backups are kept. 0 keeps all.
     keep: int
-    # Whether a backup also holds the images in Orchestra's own image registry, and the data of volumes.
+    # Whether a backup also holds the images in Orchestra's own registry, and the data of persistent volumes.
     images: bool = False
     volumes: bool = False

@@ -104,7 +104,7 @@ def type_of_schema(
 
     resource_root: the value is a whole API object, so it also has `apiVersion`, `kind`, `metadata.name` and
         `metadata.generateName`. `x-kubernetes-embedded-resource` has the same effect.
-    name: the name of an object type, which error messages show. Object types are compared by name only.
+    name: the type's name in error messages, if it is an object type. Object types of the same name are equal.
     resolve: is called with each schema before it is read, and may replace a `$ref` with its target.
     The schema must be well-formed, of bounded depth, and not change afterwards.
     """
@@ -163,10 +163,13 @@ class SchemaType(CelType):
 
     @property
     def max_size(self) -> int:
-        """The most bytes, items or entries of a value, as Kubernetes estimates it. 0 for other types."""
+        """Kubernetes' estimate of the most bytes, items or entries of a value.
+
+        It is 0 for a bool, a number and an object.
+        """
         schema = self.schema
         # A request's size without the two brackets or quotes around the value.
-        room = REQUEST_BYTES_MAX - 2
+        content_bytes_max = REQUEST_BYTES_MAX - 2
         if self.kind in ("list", "map"):
             # The overhead is the bytes that each element takes in JSON besides its value, as Kubernetes
             # estimates them: the comma, and in a map also the key, its quotes and the colon.
@@ -175,7 +178,7 @@ class SchemaType(CelType):
                 return max(int(schema[bound]), 0)
             element = self.params[-1]
             assert isinstance(element, SchemaType)
-            return room // (element.min_json_size + overhead)
+            return content_bytes_max // (element.min_json_size + overhead)
         if self.kind in ("duration", "timestamp"):
             return _FORMAT_SIZES[schema["format"]][1]
         if self.kind not in ("string", "bytes", "dyn"):
@@ -185,7 +188,7 @@ class SchemaType(CelType):
             return max(int(schema["maxLength"]), 0) * (1 if self.kind == "bytes" else 4)
         if self.kind == "string" and schema.get("enum"):
             return max((len(utf8(value)) for value in schema["enum"] if isinstance(value, str)), default=0)
-        return room
+        return content_bytes_max
 
     def read(self, value: Any) -> Any:
         """Converts a JSON value of this type to the value that expressions see. Raises: EvalError."""
@@ -252,7 +255,8 @@ class _ObjectType(SchemaType):
     @property
     def min_json_size(self) -> int:
         if not self._min_json_size:
-            # Two braces, and for each required property its key, two quotes, a colon and a comma.
+            # Two braces. Each required property without a default adds its key, its value, and 4 bytes for
+            # two quotes, a colon and a comma.
             size = 2
             for key in set(self.schema.get("required") or ()):
                 property_type = self.property_type(key)

@@ -1,11 +1,11 @@
 """Validates an object of any kind that is about to be created or updated, and collects its warnings.
 
 This module checks the metadata, and leaves the rest to the kind's strategy, its module in
-`orchestra.objects.strategies`. The object store calls it for every write, and the command line for manifests.
+`orchestra.objects.strategies`. The API server calls it for every write, and the command line for manifests.
 
-The checks expect objects that have their defaults. They change nothing, and see no other object: the store
-checks what depends on other objects, such as a name that is taken. A `FieldErrors` collects the violations,
-up to 1000.
+The checks expect objects that have their defaults. They change nothing, and see no other object: the API
+server's storage layer checks what depends on other objects, such as a name that is taken. A `FieldErrors`
+collects the violations, up to 1000.
 
 Unlike Kubernetes, Orchestra scales an idle workload to zero replicas if its annotations ask for that. The
 validation and the warnings here cover those annotations too.
@@ -35,9 +35,9 @@ WARNINGS_MAX = 200
 def validate_as_sent(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     """Validates an object as the client sent it, for errors that defaulting would hide.
 
-    An example is an explicit "" in a Job's completionMode. `errors.lenient` adds to `errors`, and marks each
-    violation as "lenient": the REST API rejects the write, as Kubernetes does, but Orchestra's own gRPC API
-    accepts it with a warning.
+    An example is an explicit "" in a Job's completionMode. All returned violations are marked as "lenient":
+    the REST API rejects the write, as Kubernetes does, but Orchestra's own gRPC API accepts it with a
+    warning. `errors.lenient` is a view of `errors` that adds this mark.
     """
     errors = FieldErrors()
     strategy_of(kind_of(obj)).validate_before_defaults(errors.lenient, obj, old)

@@ -66,7 +66,7 @@ DOCS = {
 }
 _UNSET = "<unset>"
 _MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"
-# The types of volume that Orchestra's nodes can mount.
+# The types of volume that Orchestra's nodes can mount. Others, such as csi, are accepted with a warning.
 _MOUNTABLE_TYPES = ("hostPath", "local", "nfs")
 
 
@@ -247,7 +247,7 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    # `ran_in_0_4` sends the errors of the checks that are newer than Orchestra 0.4.0 to `errors.lenient`.
+    # Orchestra 0.4.0 accepted volumes that fail newer checks. `ran_in_0_4` makes those checks lenient.
     volume_type = validate_source(errors, source, path="spec", ran_in_0_4=True)
     if volume_type == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")

@@ -23,6 +23,7 @@ class MemberIdentity:
     # 16 and 8 bytes, both in hexadecimal digits.
     cluster_id: str
     member_id: str
+    # The member's human-readable name.
     name: str
     # Where Raft starts if there is no usable snapshot: a serialized log index, term and list of Raft members.
     # The index is normally 0, and the member then replays its log into an empty store. In a directory that

@@ -8,11 +8,11 @@ Unlike in Kubernetes, they also serve an image registry, which is asked first fo
 is a *pushed folder*. Its containers see it at /app, and use the node's own programs and libraries.
 
 The agent (`images/puller_process.py`) sends requests to standard input and reads replies from standard
-output. Each is a line of JSON, whose key `job` has the number of the job. There are two kinds of job.
+output. Each is a line of JSON, whose field `job` has the number of the job. There are two kinds of job.
 
 A *pull* takes these steps:
 
-1. The agent sends these keys:
+1. The agent sends these fields:
    - `pull`: the image name;
    - `masters` and `tls_files`: the masters' addresses, and the TLS settings for connecting to them;
    - `registries`: the path of the file that configures registry mirrors;
@@ -32,7 +32,7 @@ A *flatten* job merges an image's layers into one directory tree. The request ha
 `flatten`, and a folder name in `key`. The result is written to STORE/flat/KEY.
 
 Each request also has the node's disk eviction `thresholds`: the bytes and the inodes that must stay free. On
-success, a job's last reply has only the key `job`. On failure it has `error`, and `is_full` if the disk is
+success, a job's last reply has only the field `job`. On failure it has `error`, and `is_full` if the disk is
 full. The agent ends every job with `cancel`, even a finished one.
 """
 
@@ -142,8 +142,9 @@ class JobRunner:
     async def _pull(self, job: int, request: PullerMessage) -> None:
         """Pulls an image from the masters, or else from the first mirror or registry that supplies it.
 
-        A `PullSource` is one registry or mirror, with one login or none. A `PullPlan` has the id, the config
-        and the layers of the image that the name has resolved to. Its `key` names the image's record folder.
+        A `PullSource` is one registry or mirror, with one set of credentials or none. A `PullPlan` has the
+        id, the config and the layers of the image that the name has resolved to. Its `key` is the name of the
+        image's record folder.
         """
         reference = parse_reference(request["pull"])
         errors: list[str] = []
@@ -191,7 +192,8 @@ class JobRunner:
                 except (RegistryError, FormatError) as error:
                     # `explain` returns the error's text, with advice for the user.
                     errors.append(source.explain(error))
-                    # Another login would not help with these errors, so go on to the next mirror.
+                    # Other credentials would not help with a malformed image, a network error or a server
+                    # error, so go on to the next mirror.
                     if not isinstance(error, RegistryError) or error.is_transient:
                         break
         raise ImageFailure("; ".join(dict.fromkeys(errors)))
@@ -253,7 +255,8 @@ class JobRunner:
     async def _build(self, target: Path, fill: Callable[[Path], None]) -> None:
         """Builds the folder `target` in the staging area and renames it into place, unless it exists.
 
-        `fill` runs in a thread and writes the content. It gets the path of FILES_FOLDER in the staged folder.
+        `fill` runs in a thread and writes the content. It gets the path of the staged folder's subfolder for
+        unpacked files, FILES_FOLDER.
         """
         async with self._build_locks[target]:
             if target.exists():

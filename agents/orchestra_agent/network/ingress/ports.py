@@ -13,9 +13,9 @@ to which that Service forwards. A front without a `target_port` prefers its `por
   cluster it moves to a substitute instead.
 
 The nodes of a local cluster (`orchestra up`) share a machine, each on its own loopback address. Browsers
-resolve NAME.localhost to 127.0.0.1 and ::1, so one of the nodes also listens on those two addresses. If the
-port is taken there, the front moves to a substitute too. The agents decide which node listens there with
-locks: abstract Unix sockets, which the kernel releases when their process exits.
+resolve NAME.localhost to 127.0.0.1 and ::1, so one of the nodes also listens on those two addresses. If
+another program or cluster has the port there, the front moves to a substitute too. The agents decide which
+node listens there with locks: abstract Unix sockets, which the kernel releases when their process exits.
 """
 
 import contextlib
@@ -74,7 +74,7 @@ class _PortUnavailable(Exception):
 class PortChooser:
     """Computes each assignment of ports from the previous one.
 
-    `port_overrides` comes from the flag --proxy-ports. It maps a front's port to the node's port to use.
+    `port_overrides` comes from the flag --proxy-ports. It maps a front's `port` to the port to bind instead.
     """
 
     def __init__(self, port_overrides: Mapping[int, int], now: Callable[[], float] = time.monotonic) -> None:
@@ -98,11 +98,11 @@ class PortChooser:
         self._host_ports: Mapping[int, str] = {}
         # The addresses on which the proxy listens now.
         self._bound: set[Address] = set()
-        # Maps each port of the node that has been assigned so far to the port that clients call: {8080: 80}.
+        # Maps each listening port that has been assigned so far to the port that clients call: {8080: 80}.
         self._used: dict[int, int] = {}
 
     def preferred_port(self, front: routes.Front) -> int:
-        """Returns the port of the node on which a front listens if nothing is in the way."""
+        """Returns the port on which a front listens if that port is available."""
         return front.target_port or self._port_overrides.get(front.port, front.port)
 
     def choose(
@@ -204,8 +204,8 @@ class PortChooser:
             try:
                 addresses += self._on_localhost(port)
             except _PortUnavailable:
-                # Prefer a substitute on which localhost is free, unless the front cannot move or already
-                # listens here.
+                # The port is unavailable on localhost. Reject it, so that the caller tries a substitute. But
+                # if the front cannot move, or already listens on this port, use only the node's address.
                 if is_movable and addresses[0] not in self._bound:
                     raise
         self._used[port] = front.port

@@ -33,7 +33,7 @@ from orchestra_agent.network.addressing.layout import (
 )
 from orchestra_agent.network.netfilter import nftables
 
-# The built-in chains of the filter table.
+# The built-in chains of the filter table. Each is named after the netfilter hook at which it runs.
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
 _COMMAND_TIMEOUT_SECONDS: Final = 30.0
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -133,8 +133,8 @@ def _matches_to_accept(hook: str, family: FamilyRanges) -> list[str]:
         return [f"-s {pods}", f"-d {pods}", "-m conntrack --ctstate DNAT"]
     if hook == "OUTPUT":
         return [f"-d {pods}"]
-    # The agent's nftables rules DNAT pods' packets for Services and for the node's DNS server, so the state
-    # DNAT matches those. Pods cannot open connections to the machine's other ports through these rules.
+    # INPUT: accept replies, ICMP, and the connections that the agent's nftables rules have DNATed: those to
+    # Services and to the node's DNS server. These rules do not let pods connect to the machine's other ports.
     icmp = "icmp" if family.version == 4 else "ipv6-icmp"
     return [f"-s {pods} -m conntrack --ctstate RELATED,ESTABLISHED,DNAT", f"-s {pods} -p {icmp}"]
 

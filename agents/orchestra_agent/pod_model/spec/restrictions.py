@@ -8,8 +8,8 @@ may reject it. Ephemeral containers are added later, so this module checks them 
 running when the agent is upgraded is not rejected, and only gets the warnings.
 
 In this module, `isolation` is NAMESPACES if containers get Linux namespaces; otherwise they are plain
-processes, for which nothing can be mounted. `unsupported` tells, for each security feature, why the node does
-not support it, and has "" for a supported feature.
+processes, for which nothing can be mounted. `unsupported.apparmor` is the reason why the node cannot enforce
+AppArmor, or "" if it can.
 """
 
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ from orchestra_agent.runtime.contract import DEFAULT_APPARMOR_PROFILE, Container
 
 _NO_MOUNTS = "it is ignored: this node has no namespaces"
 # The volume types whose files are shared with other containers or with the node, so that `readOnly` matters.
-# Other volumes, such as a ConfigMap's or the ServiceAccount token's, are copies for this pod alone.
+# The files of other volumes, such as a ConfigMap's, are copies, so a write does not change the original.
 _SHARED_VOLUME_TYPES = ("emptyDir", "ephemeral", "hostPath", "nfs", "persistentVolumeClaim")
 
 
@@ -85,7 +85,7 @@ def ignored_fields(
     return list(dict.fromkeys(f"{field}: {explanation}" for field, explanation in ignored))
 
 
-def ignored_ids(
+def ignored_user_settings(
     pod: core.Pod, container: core.Container, spec: ContainerSpec, *, has_users: bool
 ) -> Iterator[str]:
     """Yields a warning for each ignored setting about users and groups.

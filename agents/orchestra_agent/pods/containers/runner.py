@@ -39,7 +39,11 @@ from orchestra_agent.pod_model.lifecycle.status import container_id
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.pod_model.spec.environment import EnvironmentFailure, VariableSources, port_mismatch
 from orchestra_agent.pod_model.spec.image_settings import expects_port_variables
-from orchestra_agent.pod_model.spec.restrictions import ignored_fields, ignored_ids, with_apparmor_profile
+from orchestra_agent.pod_model.spec.restrictions import (
+    ignored_fields,
+    ignored_user_settings,
+    with_apparmor_profile,
+)
 from orchestra_agent.pod_model.spec.security import SecurityFailure
 from orchestra_agent.pod_model.spec.service_variables import cluster_ip_variables, service_variables
 from orchestra_agent.pods.containers.container_spec import StartContext, container_spec
@@ -256,8 +260,9 @@ class ContainerRunner:
         # A pod may ask for a user namespace and not get one. If it gets one, the file `user_ids` in the pod's
         # directory records the namespace's first host uid.
         is_in_user_namespace = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
-        # `ignored_ids` yields the warnings about ignored settings of users and groups.
-        ignored += ignored_ids(self.pod, self.manifest_of(container), spec, has_users=is_in_user_namespace)
+        ignored += ignored_user_settings(
+            self.pod, self.manifest_of(container), spec, has_users=is_in_user_namespace
+        )
         warnings = [("PortNotTold", port_warning), *(("FieldIgnored", each) for each in ignored)]
         # A VOLUME that the image declares can hide a part of a persistent volume's mount.
         covered = hidden_volume_warnings(self.pod, self.manifest_of(container), spec.root.image_volumes)

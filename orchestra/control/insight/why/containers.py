@@ -37,7 +37,10 @@ _SIGNALS: Final = {each.value: each.name for each in signal.Signals}
 
 
 def container_steps(pod: core.Pod, application: ObjectName, events: Sequence[pb.Mark]) -> list[pb.Step]:
-    """Returns a step for each container that makes a pod unhealthy. `events` are the pod's warnings."""
+    """Returns a step for each container that makes a pod unhealthy.
+
+    `events` are the pod's warnings, the newest first.
+    """
     specs = {each.name: each for each in (*pod.spec.initContainers, *pod.spec.containers)}
     steps = []
     for statuses in (pod.status.initContainerStatuses, pod.status.containerStatuses):
@@ -48,7 +51,7 @@ def container_steps(pod: core.Pod, application: ObjectName, events: Sequence[pb.
                 if statuses is pod.status.initContainerStatuses:
                     # All later containers wait for this one.
                     return steps
-    # A ready container that has crashed earlier has a step too. Drop those if an unready container has one.
+    # `steps` may include ready containers that crashed earlier. Drop them if an unready container has a step.
     unready = {each.name for each in pod.status.containerStatuses if not each.ready}
     return [step for step in steps if step.container in unready] or steps
 

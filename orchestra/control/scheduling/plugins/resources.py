@@ -27,8 +27,9 @@ class NodeResourcesFit:
 class FreeShare:
     """Prefers the node with the largest free share of cpu and memory.
 
-    The sum of this score and ShareTaken is Kubernetes' LeastAllocated. This part does not depend on the
-    incoming pod, so the view can store it for each node, and update it when the node's pods change.
+    The sum of this score and ShareTaken is Kubernetes' LeastAllocated, so `orchestra why` shows both under
+    that name. This part does not depend on the incoming pod, so the view can store it for each node, and
+    update it when the node's pods change.
     """
 
     name = "LeastAllocated"
@@ -45,7 +46,7 @@ class ShareTaken:
 
     def score(self, candidates: Candidates) -> NodesByValue:
         """Returns negative scores: a pod that takes 10 % of a node's cpu and 30 % of its memory gets -20."""
-        # Maps each result of `_rounded_size` to the set of nodes that have it. It is cached under `key`.
+        # The set of nodes for each result of `_rounded_size`. The index caches this dictionary under `key`.
         sizes = candidates.view.node_index.partition(key="size", class_of=_rounded_size)
         if len(sizes) <= 1:
             # All nodes would get the same score.

@@ -34,8 +34,8 @@ class ExprNode:
     | fold           | the accumulator    | the loop's variables    | range, start, condition, step, result |
 
     "Optional positions" is the set of indexes in `args` of the elements marked with `?`, as in `[?x]`.
-    Operators are calls with names such as `_+_`. A "message" is a protobuf literal such as `Name{field: 1}`,
-    of which only the type's name is kept.
+    Operators are calls with names such as `_+_`. "select" is `x.field`, and "has" is `has(x.field)`. A
+    "message" is a protobuf literal such as `Name{field: 1}`, of which only the type's name is kept.
     """
 
     kind: str

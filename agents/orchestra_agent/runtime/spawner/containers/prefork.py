@@ -43,6 +43,7 @@ if TYPE_CHECKING:
 
 # The socket accepts a message of this size at once, without waiting for the reader.
 _MESSAGE_MAX = 1 << 16
+# The most file descriptors that are sent with one message.
 _DESCRIPTORS_MAX = 64
 # The most processes of one kind that are kept ready.
 _BATCH_MAX = 8
@@ -73,8 +74,8 @@ class PreforkedProcesses:
     def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool) -> None:
         """Forks a process of each kind in use that has none. Raises: OSError.
 
-        `has_time` means that no container is about to start. Then the spawner and the new processes also call
-        `copy_shared_pages`.
+        `has_time` means that no container is about to start. Only then do the spawner and the new processes
+        spend time on `copy_shared_pages`.
         """
         # Until a kind has been used, prepare for a container without an image.
         kinds = list(self._by_kind) or [False]
@@ -140,7 +141,8 @@ class PreforkedProcess:
         self._socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
         try:
-            # -1 in place of a namespace's descriptor makes the fork below create a new PID namespace.
+            # `new` starts a pause process, and returns its pid and a descriptor of its PID namespace. With -1
+            # in place of a descriptor, the fork below creates a new PID namespace.
             self.pause_pid, namespace = (0, -1) if self._for_image else pid_namespaces.new()
             try:
                 with pid_namespaces.entered(namespace):
@@ -177,6 +179,7 @@ class PreforkedProcess:
         namespaces: (descriptor, CLONE_NEW* flag) for each namespace to join.
         tmpfs: the paths of the pod's tmpfs volumes. They were mounted after the fork, so the process may not
             see them in its own mount namespace. Each mount is therefore sent to it as a descriptor.
+        stdio: the descriptors of stdin, stdout and stderr. That of stdin is -1 if the container has none.
 
         Raises: OSError if the slot is empty, or the process is unsuitable for the request.
         """
@@ -237,7 +240,11 @@ class PreforkedProcess:
             self.end()
 
     def end(self) -> None:
-        """Kills the process. Between `start` and `join_groups`, closing its socket makes it exit instead."""
+        """Kills the waiting process, and empties the slot.
+
+        A process that `start` has configured is not killed. If it still waits for `join_groups`, it exits
+        because the socket is closed.
+        """
         if pid_1 := self.pause_pid or self.pid:
             # The kernel kills everything else in its namespace.
             os.kill(pid_1, signal.SIGKILL)

@@ -10,7 +10,11 @@ from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
-from orchestra_agent.pod_model.spec.restrictions import ignored_fields, ignored_ids, with_apparmor_profile
+from orchestra_agent.pod_model.spec.restrictions import (
+    ignored_fields,
+    ignored_user_settings,
+    with_apparmor_profile,
+)
 from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
 from orchestra_agent.runtime.contract import (
     DEFAULT_APPARMOR_PROFILE,
@@ -164,7 +168,7 @@ def test_ids_that_do_not_act_are_named(
 ) -> None:
     container = made.spec.containers[0]
     spec = ContainerSpec("p/c/1", "p", ["true"], {}, "/", "log", security=security_of(made, container, agent))
-    said = ignored_ids(made, container, spec, has_users=has_users)
+    said = ignored_user_settings(made, container, spec, has_users=has_users)
     assert [each.partition(":")[0] for each in said] == fields
 
 

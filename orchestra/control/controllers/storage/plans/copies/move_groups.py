@@ -5,8 +5,9 @@ it to another node. A `Task` is one operation on one volume. In a move, its `ver
 the destination. `tasks.py`, which plans each task's next step, calls these pure functions.
 
 A VolumeObserved is the current state of one volume: `node` has its data, and `claim` names its
-PersistentVolumeClaim. Its method `copies()` parses the annotation that stores the volume's tasks:
-`copies().task` is the running task, and `copies().ended` has the id and the outcome of the last finished one.
+PersistentVolumeClaim. Its method `copies()` parses the volume's annotation orchestra.dev/copies:
+`copies().task` is the running task, which the user may have `cancelled`, and `copies().ended` has the id of
+the last finished task, whether it `failed`, and a `message`.
 
 A volume's `group.others` are the other volumes that share pods with it. When a user moves one volume, each of
 the others starts a move with the same task id, and all pass through the stages together:
