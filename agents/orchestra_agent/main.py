@@ -42,8 +42,9 @@ async def run_agent(
     memory.lower_oom_score()
     with locked(settings.data_dir):
         if settings.node_log_dir is not None:
-            # A container without an image sees the node's file system, so the spawner hides /var/log/pods
-            # from it. Only a folder that exists when the spawner starts can be hidden, so create it first.
+            # In Orchestra, a container may have no image, and then runs on the node's file system. The
+            # spawner hides /var/log/pods from such containers, but only if that folder exists when the
+            # spawner starts. So create it first.
             node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or LiveSettings(settings), stop)
 

@@ -56,7 +56,8 @@ PROBE_TIMEOUT_SECONDS = 0.8
 class Endpoint:
     """One master's channel and stubs. It counts its calls, so that it can be closed after the last one.
 
-    several: whether the client has the addresses of other masters too.
+    several: whether the client has the addresses of other masters too. If so, the channel's keepalive pings
+        have a short timeout, so that there is time left to retry a call at another master.
     """
 
     def __init__(self, address: str, credentials: Credentials, *, several: bool = False) -> None:
@@ -158,6 +159,10 @@ class Connection:
     Once all addresses were tried, retries back off with jitter. They end at the call's deadline or after
     `retry_seconds`. A master that is reachable but cannot serve the call may be waiting for a leader
     election. In that case, and with more than one address, retries go on for at least ELECTION_SECONDS.
+
+    deadline_seconds: the default deadline of a unary call. None selects UNARY_SECONDS_DEFAULT for a read,
+        and WRITE_SECONDS_DEFAULT for a write.
+    warn: receives each warning that a master attaches to a response. By default they are logged.
     """
 
     def __init__(
@@ -242,7 +247,7 @@ class Connection:
         try:
             return await Endpoint.connect(address, self._credentials)
         except ConnectionRefusedError as error:
-            # `advice` explains a TLS failure and how to fix it. It returns "" for any other cause.
+            # `causes.advice` returns how to fix a TLS failure, and "" for any other cause.
             cause = str(error).partition(f"{address}: ")[2]
             if advice := causes.advice(cause):
                 self._connect_problem = f"cannot connect to the master at {address}: {advice}"
@@ -328,7 +333,7 @@ class Connection:
                 return answer
             except CallError as error:
                 api_error = self.api_error(error)
-                # This is false only if the master has certainly not processed the request.
+                # If this is false, the request was certainly not processed. If it is true, it may have been.
                 was_sent = error.sent
                 is_interrupted_read = not write and isinstance(api_error, Unavailable)
                 if was_sent and not api_error.not_done and not is_interrupted_read:

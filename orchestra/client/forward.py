@@ -29,7 +29,7 @@ class PortForward:
         self._connection_slots = asyncio.Semaphore(CONNECTIONS_MAX)
         # The local port. If it is 0, entering the context sets it to the port that the kernel has chosen.
         self.port = port
-        # Callbacks that the user may replace. `on_connection` runs when a connection begins to be forwarded.
+        # Callers may assign their own callbacks. `on_connection` runs when forwarding of a connection begins.
         self.on_connection: Callable[[], None] = lambda: None
         self.on_error: Callable[[ApiError], None] = lambda error: None
 

@@ -95,23 +95,24 @@ class EtcdBackend:
         return len({own_name, *filter(None, self._presence.masters.values())})
 
     async def live_addresses(self) -> list[str]:
-        """Returns the same addresses as `addresses()`, but reads them from etcd instead of the cache."""
+        """Like `addresses()`, but asks etcd now instead of using the result of the background watch."""
+        # This converts the store's exceptions to ApiErrors.
         with as_api_errors():
             return await self._presence.addresses()
 
     def names(self) -> tuple[str, ...]:
-        """Returns no names of masters, because on etcd they are not members of a Raft group."""
+        """Would return the names of the members of the masters' Raft group. On etcd there are none."""
         return ()
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
-        # `keep` renews the lease of this master's etcd key, and `follow` watches those of all masters.
+        # `keep` writes this master's etcd key and renews its lease. `follow` watches the keys of all masters.
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupItems | None = None) -> None:
-        """Starts the leader's task that compacts etcd's history, which etcd does not do by itself.
+        """Starts the leader's task that compacts etcd's history, which etcd by default never does.
 
         `recorder` (for Kubernetes Events) and `items` (the data for scheduled backups) are not needed here.
         """
@@ -125,7 +126,7 @@ class EtcdBackend:
         await asyncio.get_running_loop().create_future()
 
     def set_cold(self, cold: bool) -> None:
-        """Does nothing: the election on etcd does not prefer masters with warm (synced) informer caches."""
+        """Does nothing. On etcd, the election ignores whether a master is `cold` (syncing informers)."""
 
     async def transfer_leadership(self) -> None:
         """Withdraws this master's address, which removes it from the Service `kubernetes`.

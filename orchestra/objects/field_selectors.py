@@ -1,6 +1,6 @@
 """Parses and evaluates field selectors, such as `spec.nodeName=n1,status.phase!=Running`.
 
-Lists and watches filter objects with them. Unlike in Kubernetes, any field with a single value can be
+List and watch requests use them to filter objects. Unlike in Kubernetes, any field with a single value can be
 selected here; the module `selectable_fields` restricts the REST API to the fields that Kubernetes supports.
 
 Objects are protobuf messages, but a selector names their fields as in JSON. `schema_of` describes the JSON
@@ -177,10 +177,12 @@ class FieldSelector:
     def stored_fields(self, message_type: type[Message]) -> list[tuple[str, ...]] | None:
         """Returns the paths of the protobuf fields that suffice to evaluate the selector.
 
-        Returns None if a selected value is computed, or is not in the stored bytes.
+        A list request can then decode only those fields. Returns None if a selected value is computed, or is
+        not in the stored bytes.
         """
         object_type: Any = message_type
         paths = [_field_reader(object_type, requirement.path).steps for requirement in self.requirements]
+        # A NameRangeRequirement compares NAMESPACE/NAME, but its `path` covers only the name.
         paths += [
             ("metadata", "namespace")
             for requirement in self.requirements

@@ -16,10 +16,10 @@ from orchestra_agent.node.tree_removal import remove_tree
 log = get_logger("agent")
 
 SUFFIX: Final = ".damaged"
-# The most damaged files to keep in one folder. The oldest are deleted.
-_KEPT_MAX: Final = 8
-# The entries of the data directory that are checked at start. They are created by the agent, or by the
-# spawner, the process that starts containers. The less obvious ones are:
+# Each folder retains at most this many `*.damaged` files. The oldest are deleted.
+_DAMAGED_FILES_MAX: Final = 8
+# The entries of the data directory whose type and permissions are checked at start. They are created by the
+# agent, or by the spawner, the process that starts containers. The less obvious ones are:
 # - `kept`: the agent's copy of its pods and their configuration.
 # - `layer-trial`: scratch space in which the spawner tests whether overlayfs works.
 # - `mount-points`: empty files and folders, such as /proc, that are added to images as targets for mounts.
@@ -42,7 +42,7 @@ def move_aside(path: Path, why: str) -> str:
         raise OrchestraError(
             f"{path} is damaged ({why}) and cannot be renamed ({error.strerror}): remove it"
         ) from error
-    for older in sorted(path.parent.glob(f"*{SUFFIX}"), key=_moved_ns, reverse=True)[_KEPT_MAX:]:
+    for older in sorted(path.parent.glob(f"*{SUFFIX}"), key=_moved_ns, reverse=True)[_DAMAGED_FILES_MAX:]:
         with contextlib.suppress(OSError):
             _remove(older)
     log.error("ignoring a damaged file", file=path, why=why, kept_as=aside)

@@ -348,7 +348,8 @@ class Http2Connection:
 
     def _on_block(self, id: int, flags: int, block: bytes) -> None:
         # Decode first: the header blocks of closed streams change the HPACK table too. Source: RFC 9113 §4.3.
-        # The decoder's cache has the results for blocks that it has seen before.
+        # It is safe to use the cache: it has only blocks that leave the table unchanged, and any change of
+        # the table clears it.
         fields = self._decoder.cache.get(block) or self._decode(block)
         ended = flags & END_STREAM != 0
         stream = self.streams.get(id)
@@ -424,11 +425,11 @@ class Http2Connection:
                 raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, f"a reset of idle stream {id}")
             self._overhead.charge(FRAME_COST)
             return
-        # This closes the stream, and discards its unsent data.
+        # `forget` closes the stream in both directions, discards its unsent data, and then calls `remove`.
         self.sender.forget(stream)
         self.sender.events.append((RESET, stream, error_code(payload), True))
-        # A reset after the response has begun is no abuse. For example, etcd's client renews a lease by
-        # opening a stream, reading one response, and cancelling the stream.
+        # A reset after the response has begun is not charged, because legitimate clients do that. For
+        # example, a gRPC client may open a stream, read one response, and cancel the stream.
         if not stream.has_sent_headers:
             self._overhead.charge(RESET_COST)
 

@@ -33,9 +33,9 @@ from orchestra.store.mvcc.model import (
     TxnResult,
 )
 
-# The TTL of the lease that is granted to a caller who passes none.
+# The TTL of the lease that is granted to a client whose request names none.
 DEFAULT_LEASE_SECONDS: Final = 60
-# The timeout for deleting the key of a caller that has disconnected.
+# The timeout for deleting the key of a client that has disconnected.
 CLEAN_UP_SECONDS: Final = 5.0
 
 
@@ -113,13 +113,13 @@ async def _wait_for_deletion(store: Store, key: bytes, revision: int) -> None:
 
 
 async def clean_up(store: Store, *writes: Op, guards: tuple[Compare, ...] = ()) -> None:
-    """Deletes the key of a caller that has given up or disconnected.
+    """Deletes the key of a client that has given up or disconnected.
 
-    It runs the operations `writes` in one transaction, if all the comparisons `guards` hold.
+    `writes` has the delete operation. It is executed only if all the comparisons `guards` hold.
     """
     try:
         async with asyncio.timeout(CLEAN_UP_SECONDS):
             await store.txn(Txn(guards, writes))
     except (StoreUnavailable, TimeoutError):
-        # The caller's key will still be deleted when its lease expires.
+        # The client's key will still be deleted when its lease expires.
         return

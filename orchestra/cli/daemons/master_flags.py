@@ -90,8 +90,8 @@ FLAGS = (
     *address_flags.FLAGS,
     Flag(
         "peer-listen",
-        "The address on which to listen for Raft traffic from other masters (HOST:PORT; default: none, for "
-        "the only master of a cluster).",
+        "The address on which to listen for Raft traffic from other masters (HOST:PORT). A cluster with only "
+        "one master needs none.",
         check=check_address,
     ),
     Flag(
@@ -109,7 +109,7 @@ FLAGS = (
     ),
     Flag(
         "join",
-        "Join a running cluster: the string of `orchestra token create --role master` "
+        "Join a running cluster: the string that `orchestra token create --role master` prints "
         "(else $ORCHESTRA_JOIN), or the API addresses of its masters (HOST:PORT,...).",
         type="list",
         check=security_flags.check_join,
@@ -159,8 +159,8 @@ FLAGS = (
 def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
     """Validates the flags, and returns the settings that they describe. Raises: UsageError."""
     # A join string, printed by `orchestra token create`, has a token and the addresses of existing masters.
-    # If the user has given one, this call also changes defaults in `options`: for example, --name becomes the
-    # host name. Otherwise it returns None.
+    # This call returns None if the user has given none. With one, it also changes defaults in `options`: for
+    # example, --name becomes the host name.
     join_string = security_flags.apply_join_string(options, given_flags)
     if options.node_eviction_grace < 0:
         raise UsageError("--node-eviction-grace must not be negative")

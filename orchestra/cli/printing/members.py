@@ -26,7 +26,7 @@ def role(member: api.ClusterMember) -> str:
 
 
 def status(member: api.ClusterMember) -> str:
-    """Returns `started`, `unstarted`, `unreachable`, or the reason of the master's problem."""
+    """Returns `started`, `unstarted`, `unreachable`, or the master's `reason`, such as `DiskFull`."""
     if not member.started:
         return "unstarted"
     if member.reason and member.reason != UNREACHABLE:
@@ -37,7 +37,7 @@ def status(member: api.ClusterMember) -> str:
 
 
 def row(member: api.ClusterMember) -> list[str]:
-    """A row of the table."""
+    """Returns a master's values for COLUMNS."""
     return [
         member.id,
         member.name or NONE,
@@ -50,7 +50,7 @@ def row(member: api.ClusterMember) -> list[str]:
 
 
 def wide_row(member: api.ClusterMember) -> list[str]:
-    """A row of the wide table."""
+    """Returns a master's values for WIDE_COLUMNS."""
     return [*row(member), member.problem or NONE]
 
 

@@ -60,8 +60,8 @@ class ClusterChecks:
         self._members: Sequence[api.ClusterMember] = ()
         # False if the user has configured no server, and no master answers at the default local address.
         self.exists = True
-        # Whether Orchestra's own ingress controller serves any Ingress. If so, the caller also checks that
-        # this machine can run the proxy.
+        # Whether Orchestra's own ingress controller serves any Ingress. If so, `orchestra doctor` also checks
+        # that this machine, if it is a node, can run the proxy.
         self.has_routes = False
         self.findings: list[Finding] = []
         # A text for each part that could not be examined, with the reason.
@@ -136,7 +136,8 @@ class ClusterChecks:
         client = self._session.client
         # `try_masters` makes the nodes test their connections to all masters first.
         if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
-            # Reports the master's background tasks (its "parts" or "actors") that have failed.
+            # Reports each of the master's background tasks that has failed. "Part" and "actor" both mean such
+            # a task.
             self.findings += cluster.actor_findings(status)
             # Reports the masters that some nodes cannot reach. `detours` lists these masters for each node.
             self.findings += masters.detour_findings(status.detours, self._members)
@@ -161,7 +162,7 @@ class ClusterChecks:
                 "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
             )
         security = await self._fetch_or_skip("the cluster's security", client.security_status())
-        # `stage` is how far `orchestra cluster secure` has got. Only at SECURE do all callers need
+        # `stage` is the progress of `orchestra cluster secure`. Only at SECURE do all requests need
         # credentials.
         if security and security.stage != SECURE:
             self.findings.append(_INSECURE_CLUSTER)

@@ -1,10 +1,10 @@
 """The flags and the help texts of `orchestra snapshot`, whose subcommands `snapshot_commands.py` implements.
 
-The verb resembles `etcdctl snapshot`. A backup is one file with a snapshot of the key-value store of the
-masters (control plane servers), and optionally the images of their registry and the data of persistent
-volumes. The Secrets in it are encrypted, and the encryption keys are saved in a separate file. "Scheduled
-backups" are those that the masters write regularly to a folder or an S3 bucket. The masters replicate their
-store with Raft.
+It resembles `etcdctl snapshot`. The masters (control plane servers) keep the cluster's state in a key-value
+store, which they replicate with Raft. A backup is one file with a snapshot of that store, and optionally the
+images of the masters' registry and the data of persistent volumes. The Secrets in it are encrypted, and the
+encryption keys are saved in a separate file. "Scheduled backups" are those that the masters write regularly
+to a folder or an S3 bucket.
 
 The positional arguments of `Command` are its name, summary, usage, flags, examples, and the function that
 runs it. Those of `Flag` are its name, its help text and the letter of its short form. S3_FLAGS are the flags
@@ -80,7 +80,7 @@ COMMANDS = (
             ),
             Command(
                 "snapshot restore-volumes",
-                "Restore the volumes of the given PersistentVolumeClaims, or else all that have lost data.",
+                "Restore the volumes of the given PersistentVolumeClaims (default: all whose data is lost).",
                 "FILE|FOLDER|s3://... [CLAIM...] [--to=NODE]",
                 (
                     Flag(

@@ -24,7 +24,7 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
     """Returns all references of a pod, including its image pull secrets.
 
     The pull secrets of a mirror pod are left out. A node writes its mirror pods itself, and could otherwise
-    get any Secret by naming it.
+    get any Secret by naming it. Its other references are returned, so that the masters can reject the pod.
     """
     references = volume_and_env_references(pod)
     # Only a mirror pod has a `mirrored_hash`: the hash of the static pod that it stands for.
@@ -64,8 +64,8 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
 
 def _references_in_volumes(spec: core.PodSpec) -> Iterator[Reference]:
     # Skip the standard token volume (kube-api-access-*). It refers to the ConfigMap kube-root-ca.crt, but the
-    # agent can write the volume's files without that ConfigMap. The name is "" if the pod has no such volume
-    # or has customized it.
+    # agent can write the volume's files without that ConfigMap. `removable_volume_name` returns the name of
+    # that volume, or "" if the pod has none or has customized it.
     token_volume_name = removable_volume_name(spec)
     for volume in spec.volumes[:]:
         if volume.name != token_volume_name:

@@ -79,15 +79,15 @@ def _schema(
     return flowcontrol.FlowSchema(**fields)
 
 
-def _groups(*names: str) -> list[Json]:
+def _system_groups(*names: str) -> list[Json]:
     return [{"kind": "Group", "group": {"name": f"system:{name}"}} for name in names]
 
 
-def _users(*names: str) -> list[Json]:
+def _system_users(*names: str) -> list[Json]:
     return [{"kind": "User", "user": {"name": f"system:{name}"}} for name in names]
 
 
-_EVERYONE: Final = _groups("unauthenticated", "authenticated")
+_EVERYONE: Final = _system_groups("unauthenticated", "authenticated")
 _SYSTEM_ACCOUNTS: Final[Json] = {
     "kind": "ServiceAccount",
     "serviceAccount": {"namespace": "kube-system", "name": "*"},
@@ -111,7 +111,9 @@ DEFAULT_PRIORITY_LEVELS: Final = {
 DEFAULT_FLOW_SCHEMAS: Final = {
     each.metadata.name: each
     for each in (
-        _schema(name=EXEMPT, level=EXEMPT, precedence=1, distinguisher="", subjects=_groups("masters")),
+        _schema(
+            name=EXEMPT, level=EXEMPT, precedence=1, distinguisher="", subjects=_system_groups("masters")
+        ),
         _schema(
             name="probes",
             level=EXEMPT,
@@ -125,7 +127,7 @@ DEFAULT_FLOW_SCHEMAS: Final = {
             level="leader-election",
             precedence=100,
             distinguisher="ByUser",
-            subjects=[*_users(*_COMPONENTS), _SYSTEM_ACCOUNTS],
+            subjects=[*_system_users(*_COMPONENTS), _SYSTEM_ACCOUNTS],
             resourceRules=[_resources(*_LEASES, verbs=("get", "create", "update"), cluster_scope=None)],
         ),
         _schema(
@@ -133,13 +135,13 @@ DEFAULT_FLOW_SCHEMAS: Final = {
             level="node-high",
             precedence=400,
             distinguisher="ByUser",
-            subjects=_groups("nodes"),
+            subjects=_system_groups("nodes"),
             resourceRules=[_resources("", "nodes", "nodes/status"), _resources(*_LEASES, cluster_scope=None)],
         ),
-        _schema("system-nodes", "system", 500, "ByUser", _groups("nodes")),
-        *(_schema(name, "workload-high", 800, "ByNamespace", _users(name)) for name in _COMPONENTS),
+        _schema("system-nodes", "system", 500, "ByUser", _system_groups("nodes")),
+        *(_schema(name, "workload-high", 800, "ByNamespace", _system_users(name)) for name in _COMPONENTS),
         _schema("kube-system-service-accounts", "workload-high", 900, "ByNamespace", [_SYSTEM_ACCOUNTS]),
-        _schema("service-accounts", "workload-low", 9000, "ByUser", _groups("serviceaccounts")),
+        _schema("service-accounts", "workload-low", 9000, "ByUser", _system_groups("serviceaccounts")),
         _schema("global-default", "global-default", 9900, "ByUser", _EVERYONE),
         _schema(CATCH_ALL, CATCH_ALL, 10_000, "ByUser", _EVERYONE),
     )

@@ -17,7 +17,8 @@ from orchestra.objects.selectors import selector_from
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, storage
 
-# The key under which cache indexes list volumes without a claim, and claims without a volume.
+# In cache indexes, this takes the place of a claim's `namespace/name` for a volume that has no claim. Claims
+# that have no volume are listed under it too.
 UNBOUND: Final = "/"
 
 
@@ -86,7 +87,7 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return f"belongs to the claim {reference.namespace}/{reference.name}"
     if reference.uid not in ("", claim.metadata.uid):
         return "has the data of an earlier claim: remove its spec.claimRef.uid to use that"
-    # ERASE is an annotation of Orchestra's own, which tells the nodes to erase the volume's data.
+    # Orchestra sets the annotation ERASE on a volume to make the nodes erase its data.
     if volume.metadata.HasField("deletionTimestamp") or volumes.ERASE in volume.metadata.annotations:
         return "is being deleted"
     # The classes may differ if the volume names the claim, or if the claim names a volume but no class.
@@ -123,7 +124,7 @@ def is_reachable(volume: storage.PersistentVolume, node: LabelledNode) -> bool:
 
 
 def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass) -> str:
-    """Returns why no volume can be provisioned for a claim, or "" if Orchestra or another provisioner can."""
+    """Returns why no volume can be provisioned for a claim, or "" if there is no known obstacle."""
     # A class is external unless its provisioner is the built-in one or kubernetes.io/no-provisioner.
     if volumes.is_external(storage_class):
         return ""

@@ -1,7 +1,7 @@
 """Supervises the background tasks of one member (replica) of the Raft-replicated key-value store.
 
 The class `Member`, which implements a replica, runs its tasks through one MemberTasks. No task is restarted:
-an exception in any of them is fatal for the replica.
+an exception in any of them stops the replica.
 """
 
 import asyncio

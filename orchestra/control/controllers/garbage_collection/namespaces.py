@@ -48,12 +48,12 @@ class NamespacesReconciler:
         # The monotonic time at which each namespace got its deletionTimestamp. The entry is removed when the
         # deletion of the namespace's content begins.
         self._deleted_at_ns: dict[str, int] = {}
-        # The monotonic time of the last deletion of any object. It is updated only while `_deleted_at_ns` is
-        # not empty.
+        # The monotonic time of the last deletion of any object, from which `reconcile` tells whether a client
+        # is still deleting objects. It is updated only while `_deleted_at_ns` is not empty.
         self._last_deletion_ns = 0
         self._namespaces = context.informers.of(NAMESPACE)
         self._namespaces.subscribe(self._namespace_changed)
-        # Events change often and are deleted at once, so this controller does not watch them.
+        # This controller does not watch Events: they change often, and have no grace period to wait for.
         caches = context.informers.subscribe_all(lambda kind: kind is not EVENT, self._object_changed)
         # The controller starts once the caches in `self.informers` are synced. Those of custom kinds are left
         # out, because a CustomResourceDefinition may be deleted before the cache of its kind has synced.
@@ -107,8 +107,8 @@ class NamespacesReconciler:
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
-        # `defined` tracks the CustomResourceDefinitions. Wait until it is up to date, so that `kinds.stored`
-        # returns all built-in and custom kinds.
+        # `defined` registers a kind for each CustomResourceDefinition. Wait until it is up to date, so that
+        # `kinds.stored` returns all built-in and custom kinds.
         await self._objects.defined.catch_up()
         # Each count is 0 or 1, because the plan only needs to know whether a kind has any object.
         counts = {}

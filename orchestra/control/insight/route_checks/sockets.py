@@ -42,8 +42,8 @@ class SocketCache:
     """The latest answer for each pod. Agents older than Orchestra 0.6.0 report no sockets.
 
     `hub` has a "session", an open gRPC stream, with the agent of each connected node. Long loops call
-    `yield_if_due` so that they do not block the event loop. `for_response=True` charges their work to the
-    event loop's time budget for API responses, so that it does not wait behind the controllers' work.
+    `yield_if_due` so that they do not block the event loop. With `for_response=True` they are scheduled like
+    the work on an API response, and so do not wait behind the controllers' loops.
     """
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
@@ -68,7 +68,7 @@ class SocketCache:
                 self._sockets.pop(pod, None)
 
     async def refresh(self, pods: Iterable[PodId], max_age_seconds: float, wait_seconds: float) -> None:
-        """Queries the pods whose answers are older than `max_age_seconds`. Waits up to `wait_seconds`."""
+        """Queries the pods last queried `max_age_seconds` or longer ago. Waits up to `wait_seconds`."""
         now = asyncio.get_running_loop().time()
         outdated: defaultdict[str, list[PodId]] = defaultdict(list)
         oldest: dict[str, float] = {}

@@ -67,7 +67,7 @@ class _StoreReader:
         return await asyncio.gather(*requests)
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
-        # The permission to list the kind is required even for a single object.
+        # `listing` describes a list request: that permission is required even for a single object.
         await self._require(listing(kind, namespace))
         return await self._objects.get(kind, namespace, name)
 
@@ -101,9 +101,9 @@ async def advise(
     """
     reader = ClusterReader(_StoreReader(objects, usage, permissions), limit=LISTED_MAX)
     try:
-        # `files` is empty because the pod comes from the cluster, and not from a manifest file. `may_write`
-        # would allow dry-run creates. `compute` runs each CPU-intensive step in a thread, and all steps in
-        # the queue "insight" run one at a time.
+        # `files` is empty because the pod comes from the cluster, and not from a manifest file.
+        # `may_write=False` restricts the simulation to read requests. `compute` runs CPU-intensive work in a
+        # thread, and all work in the queue "insight" runs one function at a time.
         (result,) = await explain_scheduling(
             reader, [pod], files={}, may_write=False, compute=partial(compute_in_thread, queue_name="insight")
         )

@@ -1,8 +1,8 @@
 """The scheduler's filter plugins for pods that need a pod network, or NetworkPolicy enforcement.
 
-Unlike in Kubernetes, a node may have no pod network, so that its pods share the host's network, or it may be
-unable to enforce NetworkPolicies. A PodShape has the fields of a pod that affect scheduling, and a NodeView
-is the scheduler's record of one node.
+Unlike in Kubernetes, a node may have no pod network. All its pods then run in the host's network namespace,
+even without `hostNetwork`. A node may also be unable to enforce NetworkPolicies. A PodShape has the fields of
+a pod that affect scheduling, and a NodeView is the scheduler's record of one node.
 """
 
 from orchestra.control.scheduling.model.nodes import NodeView

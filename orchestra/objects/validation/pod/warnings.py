@@ -162,7 +162,7 @@ def _environment_warnings(
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
         reference = f"$({variable.name})"
-        # A value that extends the previous one, such as PATH=$(PATH):/opt, hides it on purpose.
+        # Do not warn of a second definition that extends the first, such as PATH=$(PATH):/opt.
         if variable.name in seen and (reference not in variable.value or reference == variable.value):
             message = f'hides previous definition of "{variable.name}", which may be dropped when using apply'
             yield Violation(item_path, message)
@@ -187,7 +187,7 @@ def _is_fractional(quantity: str) -> bool:
     try:
         return parse_quantity(quantity).milli() % 1000 != 0
     except ValueError:
-        # Validation does not check every quantity: not the limits of a PersistentVolumeClaim, for example.
+        # A malformed quantity can get this far: validation skips some, such as a volume claim's limits.
         return False
 
 
@@ -264,6 +264,7 @@ def _name_and_dns_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]
                 yield Violation(field_path, f'duplicate {key} "{value}"')
             seen.add(value)
     for index, alias in enumerate(spec.hostAliases):
+        # `ip_warnings` warns of an address that is valid, but not written in its canonical form.
         yield from ip_warnings(alias.ip, f"{path}.hostAliases[{index}].ip")
     for index, server in enumerate(spec.dnsConfig.nameservers):
         yield from ip_warnings(server, f"{path}.dnsConfig.nameservers[{index}]")

@@ -38,7 +38,7 @@ class PodVerdict(Enum):
     """How the end of a pod counts for its Job."""
 
     SUCCESS = "Success"
-    # The Job itself has deleted the pod, which is not counted.
+    # The Job itself has deleted the pod. That is neither a success nor a failure.
     STOPPED = "Stopped"
     # The remaining values are for failed pods. They are the actions of a podFailurePolicy.
     IGNORE = "Ignore"
@@ -73,7 +73,7 @@ class PodEnding:
 
 
 def mark_stopped(pod: core.Pod) -> bool:
-    """Annotates, in place, a pod that its Job is about to delete. Returns False if it has already ended."""
+    """Adds STOPPED to a pod that its Job is about to delete. Returns False if the pod is not active."""
     if is_active(pod):
         pod.metadata.annotations[STOPPED] = "true"
     return is_active(pod)
@@ -162,6 +162,7 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
     """Builds a pod of the Job. `failures` is the index's (counted, ignored) failures so far."""
     pod = pod_from_template(job)
     metadata = pod.metadata
+    # This is Kubernetes' job-tracking finalizer, which keeps the pod until the Job has recorded its end.
     add_tracking_finalizer(pod)
     if index is None:
         return pod
