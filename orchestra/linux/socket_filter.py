@@ -13,7 +13,8 @@ from typing import Final
 
 # One instruction: (opcode, instructions to skip if true, instructions to skip if false, operand k).
 Instruction = tuple[int, int, int, int]
-# Opcodes, each with its assembler form. A load puts its value into the accumulator, in network byte order.
+# Opcodes, each with its assembler form. Each LOAD_ opcode reads a big-endian number from the packet into the
+# accumulator.
 LOAD_BYTE = 0x30  # ldb [k]
 LOAD_HALF = 0x28  # ldh [k], which loads 16 bits
 JUMP_IF_EQUAL = 0x15  # jeq #k

@@ -63,7 +63,7 @@ _RESIZE_TRIGGERS = (events.Started, events.StartFailed, events.Exited)
 
 
 class PodWorker(Actor[Message]):
-    """Runs one pod on this node. The actor starts when a supervisor calls its `run` method.
+    """Runs one pod on this node. A task supervisor calls the actor's `run`, and again if that fails.
 
     `machine` and `ports` are the restored state of a pod that has run before, and None for a new pod. `ports`
     has the ports of each container. A `HostPort` pairs a containerPort with the port that the container
@@ -94,7 +94,8 @@ class PodWorker(Actor[Message]):
         self._directory = PodDirectory.of(context.settings.data_dir, pod)
         # The path through which the agent sees the files in the spawner's mount namespace.
         spawner_root = context.runtime.spawner_root
-        # The pod's ServiceAccount tokens. `projected` returns the one for a projected volume.
+        # Gets the pod's ServiceAccount tokens from `context.tokens`, which has those of all pods on the node.
+        # `projected` returns the token for a projected volume.
         self._tokens = tokens = PodTokens(
             pod,
             context.tokens,
@@ -114,6 +115,7 @@ class PodWorker(Actor[Message]):
             context.configs,
             spawner_root,
             tokens.projected,
+            # What the pod needs to use PersistentVolumes. The last argument records Events about them.
             VolumeAccess(context.volumes, context.mount_namespace, partial(context.record, pod, "Normal")),
         )
         self._unsubscribe: Callable[[], None] = lambda: None
@@ -144,6 +146,7 @@ class PodWorker(Actor[Message]):
             self.resizer.allocated,
             self.tell,
             self._volume_failed,
+            # See the property `leased`. If the sandbox is not open yet, its `open` sets this later.
             leased=machine is not None and machine.state.stage is not Stage.OPENING and needs_lease(pod),
         )
 
@@ -319,7 +322,7 @@ class PodWorker(Actor[Message]):
                 skip_drain=not self._context.reporter.connected,
                 # Services route to a pod whose stored status is ready, even if its probe has failed since.
                 is_ready_in_api=is_ready(pod),
-                # The master of a large cluster needs longer to confirm that the pod has drained.
+                # Extra time for the master to confirm the drain. The master sets it for large clusters.
                 extra_drain_ns=self._context.drain_delay_ns,
             )
             self._carry_out(self._machine.step(event, self._now()))

@@ -75,7 +75,7 @@ class MethodFactory:
                 yield method_of(method, self._wrap_stream(handler))
             else:
                 request_class = None if takes_encoded(handler) else GetMessageClass(method.input_type)
-                # With `takes_encoded=True`, the gRPC server passes the request's raw bytes to the wrapper.
+                # The wrapper always gets the request's raw bytes, whatever the handler takes.
                 yield method_of(method, self._wrap_unary(handler, request_class), takes_encoded=True)
 
     def _wrap_unary(
@@ -162,6 +162,7 @@ class MethodFactory:
             if not self._backend.status().leader:
                 return NO_LEADER
             # NotProposed means that the write never entered the Raft log, so the client can safely retry it.
+            # TIMEOUT tells the client that the write may still take effect.
             return TOO_MANY_REQUESTS if isinstance(error, NotProposed) else TIMEOUT
         if isinstance(error, TimeoutError):
             return TIMEOUT

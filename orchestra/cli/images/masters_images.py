@@ -66,12 +66,12 @@ async def _fetch_tag(registry: RegistryClient, repository: str, tag: str) -> Tag
     """Fetches a tag's digest and size. Returns None if the tag has been removed meanwhile."""
     digest = ""
     sizes = {}
-    # The manifests to fetch, each by tag or by digest. If the tag names a multi-platform index, the loop
-    # appends the digests of the manifests in it.
-    versions = [tag]
-    for version in versions:
+    # The manifests to fetch. If the tag names a multi-platform index, the loop appends the digests of the
+    # manifests in it.
+    tags_or_digests = [tag]
+    for tag_or_digest in tags_or_digests:
         try:
-            fetched = await registry.manifest(repository, version)
+            fetched = await registry.manifest(repository, tag_or_digest)
         except RegistryError as error:
             if error.status != 404:
                 raise
@@ -81,8 +81,8 @@ async def _fetch_tag(registry: RegistryClient, repository: str, tag: str) -> Tag
         if isinstance(manifest_or_index, Manifest):
             blobs = (manifest_or_index.config, *manifest_or_index.layers)
             sizes.update({each.digest: each.size for each in blobs})
-        elif version == tag:
-            versions += [each.digest for each in manifest_or_index.manifests]
+        elif tag_or_digest == tag:
+            tags_or_digests += [each.digest for each in manifest_or_index.manifests]
     return Tag(f"{repository}:{tag}", digest, sum(sizes.values())) if digest else None
 
 

@@ -99,7 +99,7 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
     `has_routes` says that the cluster is known to have routes. Without routes, nothing is checked.
     """
     # The user may lack the credentials to ask the cluster whether it has routes. So also look for the file
-    # kept/proxy, in which the agent saves the routes once it has received any.
+    # DATA_DIR/kept/proxy, in which the agent saves the routes once it has received any.
     if AGENT not in purpose.roles or not (
         has_routes or os.path.exists(f"{purpose.data_dir(AGENT)}/kept/proxy")
     ):
@@ -167,7 +167,7 @@ def local_purpose() -> tuple[MachinePurpose, list[Finding]]:
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
             found.append(Finding(f"the {role} is set up here but does not run", remedy, is_fatal=True))
-    # The checks do not report a conflict if a port of these roles is in use. A stopped agent counts,
-    # because the VXLAN device that it has created still occupies its UDP port.
+    # A port that one of `roles_holding_ports` needs is expected to be in use, so the checks report no
+    # conflict for it. A stopped agent counts, because its VXLAN device still occupies a UDP port.
     roles_holding_ports = running.keys() | (flags.keys() & {AGENT})
     return MachinePurpose(frozenset(flags), frozenset(roles_holding_ports), flags), found

@@ -37,7 +37,7 @@ _STOP_MARGIN_SECONDS = 10.0
 
 
 class SupervisedService(SystemService):
-    """A service on a machine with neither systemd nor OpenRC, which cron starts at boot.
+    """A service that Orchestra's supervisor runs. Cron starts it at boot, except in `OpenRcService`.
 
     Upgrading Orchestra does not affect a running supervisor: it runs the old code until it is restarted.
     """
@@ -111,7 +111,7 @@ class SupervisedService(SystemService):
             restarts_remark = f"restarts: {state.exits}" if state.exits else ""
             orphan_remark = "" if state.supervisor else "but its supervisor is gone: restart it"
             return running_status(pid_of(state.child), state.status, restarts_remark, orphan_remark)
-        # `pid` is 0 for any service that is not ready.
+        # A ServiceStatus has the child's pid only once the child is ready.
         if state.child:
             return ServiceStatus(pid=0, text="starting")
         return ServiceStatus(pid=0, text="about to start again" if state.supervisor else "stopped")

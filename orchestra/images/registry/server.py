@@ -103,6 +103,7 @@ class RegistryServer:
             # Something in the request, such as a digest, does not follow the OCI specification.
             raise RegistryApiError(400, "DIGEST_INVALID", str(error)) from None
         except TimeoutError:
+            # Pushed data is copied to other masters before the request succeeds.
             raise Unavailable("the other masters are too slow: try again") from None
         except OSError as error:
             log.warning("cannot use the disk for images", why=error)
@@ -125,6 +126,7 @@ class RegistryServer:
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")
+        # This is false in a cluster that lets every caller do everything, even without credentials.
         has_access_control = self._service.gate.keys.is_secure
         # `request.origin` describes the client's connection, and is not the header Origin.
         if request.origin.has_tls or not has_access_control:

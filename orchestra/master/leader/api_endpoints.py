@@ -45,9 +45,9 @@ class MasterEndpoints:
         self._network = network
         self._own_address = own_address
         # In a pod, 127.0.0.1 is the pod itself. So a master on 127.0.0.1 also listens on LOCAL_API_HOST
-        # (127.77.255.1), for which Orchestra gives each pod a route to its node. That address becomes the
-        # endpoint, unless the user has chosen 127.0.0.1 with --advertise. The user's address may be that of a
-        # proxy, which would not listen on LOCAL_API_HOST.
+        # (127.77.255.1). Although that is a loopback address too, a route in each pod forwards it to the
+        # pod's node. It replaces 127.0.0.1 as the endpoint, unless the user has set --advertise: an
+        # advertised 127.0.0.1 may be the address of a proxy, which would not listen on LOCAL_API_HOST.
         self._substitutes = {} if is_advertised else {"127.0.0.1": LOCAL_API_HOST}
         # For each host: its IP address or "", and the event loop time at which that expires.
         self._resolved: dict[str, tuple[str, float]] = {}
@@ -75,8 +75,8 @@ class MasterEndpoints:
         if is_ip_address:
             return host
         if not host:
-            # Addresses on an interface with a default route come first. The others may belong to container
-            # bridges, which no other machine reaches.
+            # This master listens on all addresses. Prefer one on an interface with a default route. The
+            # others may belong to container bridges, which no other machine reaches.
             default_route_subnets = machine_networks.uplink_networks()
             found = self._network.own_addresses() or ["127.0.0.1", "::1"]
             found.sort(key=lambda each: not any(ip_address(each) in net for net in default_route_subnets))

@@ -34,7 +34,8 @@ _CHARACTERS_MAX: Final = 256 << 10
 _MESSAGE: Final = "$message"
 _STRING: Final = {"type": "string"}
 _TIME: Final = {"type": "string", "format": "date-time"}
-# The schema for a shape that the table below lacks. CEL gives it the type `dyn`, which allows any value.
+# The schema for a shape that the table below lacks. Int-or-string is used only because CEL gives it the type
+# `dyn`, which allows any value.
 _DYN_SCHEMA: Final = {"x-kubernetes-int-or-string": True}
 _SCHEMA_BY_SHAPE: Final[Mapping[Shape, Json]] = {
     **dict.fromkeys((Shape.STRING, Shape.ENUM, Shape.DURATION), _STRING),
@@ -107,8 +108,8 @@ def type_check(
 
 
 def _type_of(form: Resource) -> CelType:
-    # `form.stored` is the kind itself, which all its versions share. If a CustomResourceDefinition defines
-    # the kind, the form has a method `props()`, which returns the openAPIV3Schema of the form's version.
+    # `form.stored` describes the kind, independently of its API versions. If a CustomResourceDefinition
+    # defines the kind, the form has a method `props()`, which returns the openAPIV3Schema of its version.
     is_built_in = form.stored.is_built_in
     schema = (
         _expand_message({_MESSAGE: form.message})

@@ -91,8 +91,9 @@ def variable_field_type(result: CelType) -> CelType:
     """Returns the type of `variables.<name>`, given the type of that variable's expression.
 
     Only primitives, lists and maps keep their type. Everything else becomes dyn. In `CelType.kind`, "opaque"
-    is a type without visible fields, and "parameter" is a type variable. `CelType.params` has the type
-    arguments, such as the item type of a list, and is unrelated to the policy's variable `params`.
+    is a type without visible fields, "type" is the type of a value such as `type(1)`, and "parameter" is a
+    type variable. `CelType.params` has the type arguments, such as the item type of a list, and is unrelated
+    to the policy's variable `params`.
     """
     if result.kind in ("list", "map"):
         return CelType(result.kind, params=tuple(map(variable_field_type, result.params)))

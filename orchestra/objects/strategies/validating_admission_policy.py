@@ -60,7 +60,7 @@ class PolicyStrategy(Strategy[Policy]):
     """The strategy for ValidatingAdmissionPolicies."""
 
     update_requires_resource_version = True
-    # A write of the `status` subresource through the Kubernetes API cannot change labels or other metadata.
+    # A write of the `status` subresource through the REST API changes no labels or other metadata.
     metadata_writable_via_status = ()
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
     # The field descriptions for `explain` and OpenAPI.
@@ -73,7 +73,6 @@ class PolicyStrategy(Strategy[Policy]):
 
     def validate(self, errors: FieldErrors, obj: Policy) -> None:
         spec = obj.spec
-        # If `spec.failurePolicy` is set, it must be one of these values.
         errors.one_of_if_set("spec", spec, "failurePolicy", webhooks.FAILURE_POLICIES)
         if spec.HasField("paramKind"):
             errors.check_required(

@@ -1,7 +1,7 @@
 """Access control of a master (a control plane server): authentication, authorization, keys and credentials.
 
 Start with `filters/guard.py`, which authenticates, throttles, authorizes and audits every call to a master.
-In this list, a module imports only those in the lines below it:
+The modules are layered: each may import those that are listed below it, but none that is listed above it.
 
     admission/                   admission plugins that depend on the caller, such as NodeRestriction
     backup_keys.py               saves and restores the keys that decrypt the Secrets in a cluster backup

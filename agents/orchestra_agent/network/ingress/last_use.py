@@ -1,8 +1,8 @@
 """Derives from HAProxy's request counters when each Service was last used through the ingress proxy.
 
 Each node runs HAProxy as its ingress proxy. Unlike Kubernetes, Orchestra can scale a workload to zero once
-its Service has been idle on all nodes. `sleeping.py` reads the counters periodically and passes them to this
-module, which does no I/O.
+its Service has been idle on all nodes. The proxy's code for that feature (`sleeping.py`) reads the counters
+periodically and passes them to this module, which does no I/O.
 """
 
 from collections.abc import Iterable, Mapping

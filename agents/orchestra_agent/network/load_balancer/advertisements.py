@@ -25,12 +25,12 @@ _MAGIC: Final = b"OLB1"
 _BITMAP_BYTES: Final = 32
 # The lengths of an IPv4 and an IPv6 address without the last byte.
 _PREFIX_BYTES: Final = (3, 15)
-# This many IPv6 blocks fit into an MTU of 1280.
+# This many IPv6 blocks fit into 1280 bytes, the smallest MTU that IPv6 allows for a link.
 _BLOCKS_MAX: Final = 26
 
 
 def encode_advertisement(advertisement: Advertisement) -> list[bytes]:
-    """Encodes an advertisement as one payload for every 26 blocks. Each can be decoded by itself."""
+    """Encodes an advertisement as payloads of up to _BLOCKS_MAX blocks. Each can be decoded by itself."""
     blocks = [
         bytes([len(prefix)]) + prefix + bits.to_bytes(_BITMAP_BYTES)
         for prefix, bits in advertisement.blocks.items()

@@ -8,8 +8,8 @@ PR_SET_PDEATHSIG, which signals a process when its parent dies, is not enough. T
 when a process changes its user, as PostgreSQL does.
 
 The guard recognizes the containers' processes by a "mark" that they inherit from the spawner: a value in the
-resource limit RLIMIT_LOCKS, which Linux ignores. The mark is derived from `node_tag`, a random number that
-identifies this node. The module `process_tags` finds the processes that have the mark.
+resource limit RLIMIT_LOCKS, which Linux stores but does not enforce. The mark is derived from `node_tag`, a
+random number that identifies this node. The module `process_tags` finds the processes that have the mark.
 """
 
 # A guard that was started before an upgrade imports `sweep` from the upgraded files. So neither this module
@@ -73,7 +73,7 @@ class GuardProcess:
             self.reaped(self.pid)
 
     def reaped(self, pid: int) -> None:
-        """Notes that a child of the spawner has ended. If it was the guard, `start` makes a new one."""
+        """Notes that a child of the spawner has ended. If it was the guard, `start` can be called again."""
         if pid == self.pid:
             os.close(self._pipe)
             self.pid = 0

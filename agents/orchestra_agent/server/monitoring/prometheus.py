@@ -39,18 +39,23 @@ async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> M
             elif state.phase is Phase.DONE:
                 states["exited"] += 1
             else:
+                # It waits for its first start, or for a restart.
                 states["created"] += 1
             # `plan.name` is the container's name in the pod spec, and `run` increases at each restart. The
             # runner, which starts the pod's containers, gives each run a name of its own in the runtime.
             name_in_runtime = worker.runner.name(state.plan.name, state.run)
-            found = usage.get(name_in_runtime)
-            if found is None:
+            container_usage = usage.get(name_in_runtime)
+            if container_usage is None:
                 continue
             labels = {**pod, "container": state.plan.name}
-            cpu = found.cpu_millis_total / 1000
+            cpu = container_usage.cpu_millis_total / 1000
             metrics.counter("container_cpu_usage_seconds_total", _CPU, cpu, **labels)
-            metrics.gauge("container_memory_working_set_bytes", _MEMORY, found.memory_bytes, **labels)
-            metrics.gauge("container_processes", "Processes in the container.", found.processes, **labels)
+            metrics.gauge(
+                "container_memory_working_set_bytes", _MEMORY, container_usage.memory_bytes, **labels
+            )
+            metrics.gauge(
+                "container_processes", "Processes in the container.", container_usage.processes, **labels
+            )
             started = state.started_ns / NS_PER_SECOND
             metrics.gauge(
                 "container_start_time_seconds", "Start of the container, in Unix time.", started, **labels

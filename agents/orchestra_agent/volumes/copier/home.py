@@ -12,7 +12,7 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     copy            the last complete copy that was received from another node
     snapshots/NAME  a snapshot
     restored        a copy of a snapshot that is about to become `data`
-    draft           the folder being received; it begins as an outdated `copy`, if there is one
+    draft           the folder being received; a replaced `copy` is reused for it, to save transferring blocks
     next-copy       a complete draft that is about to become `copy`
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
@@ -45,8 +45,8 @@ _LOCK_TIMEOUT_S: Final = 10.0
 class VolumeHome:
     """The directory of one volume, with the renames that move its folders from one role to the next.
 
-    Use it inside `locked`. Its methods raise OrchestraError and OSError. `thresholds` has two numbers: the
-    free bytes and the free inodes below which the node evicts pods. If it is empty, defaults apply.
+    Use it inside `locked`. Its methods raise OrchestraError and OSError. `thresholds` has the node's eviction
+    thresholds as [free bytes, free inodes], or is empty for the default thresholds.
     """
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:

@@ -18,7 +18,7 @@ def apply_fs_group(top: Path, group: int, *, skip_if_top_matches: bool) -> None:
 
     `skip_if_top_matches` is the fsGroupChangePolicy OnRootMismatch: nothing is changed if `top` has the group
     and the permissions already. That is safe after an interruption, because `top` is changed last.
-    Raises: OSError; VolumeFailure if the directories are nested too deeply.
+    Raises: OSError; VolumeFailure from `walk`, if the directories are nested too deeply.
     """
     if skip_if_top_matches and _has_group_access(top.stat(), group):
         return

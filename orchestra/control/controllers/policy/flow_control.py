@@ -77,8 +77,8 @@ class FlowControlReconciler:
                 return
             # `corrected` is None if the stored object needs no correction.
             corrected = None if default is None else corrected_default(stored, default)
-            # Delete an object that was a default in another Orchestra version but is none in this version.
-            # Defaults carry the annotation `apf.kubernetes.io/autoupdate-spec: "true"`.
+            # Delete an object that is left over from an Orchestra release with other defaults. It still has
+            # the annotation of a default object, `apf.kubernetes.io/autoupdate-spec: "true"`.
             if default is None and is_outdated_default(stored):
                 # `unchanged` makes the object's resourceVersion a precondition.
                 await self._writes.delete(_ALL, stored, unchanged=True)

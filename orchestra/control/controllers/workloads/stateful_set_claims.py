@@ -3,9 +3,9 @@
 It creates a pod's claims from the volumeClaimTemplates, and gives each claim the owner references that the
 persistentVolumeClaimRetentionPolicy asks for. The decisions are made in `plans/stateful_set_claims.py`.
 
-A claim (a `VolumeClaim`) is named TEMPLATE-STATEFULSET-ORDINAL. For the template `data` and the pod `db-2`,
-`claim_name` returns `data-db-2`, which `split_ordinal` splits into `data-db` and 2. A claim's *stem* is its
-namespace and its name without the ordinal, such as `default/data-db`. `owner` is always a StatefulSet.
+`VolumeClaim` is an alias of PersistentVolumeClaim. A claim is named TEMPLATE-STATEFULSET-ORDINAL. For the
+template `data` and the pod `db-2`, `claim_name` returns `data-db-2`, which `split_ordinal` splits into
+`data-db` and 2. A claim's *stem* is its namespace and its name without the ordinal: `default/data-db`.
 """
 
 from collections.abc import Collection, Iterable
@@ -86,8 +86,8 @@ class StatefulSetClaims:
     def is_tied_to_node(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
         """Whether one of the pod's claims has, or will have, its data on one node only.
 
-        The controller does not replace such a pod while its node is unreachable. For a claim that does not
-        exist yet, its template is checked.
+        Unlike Kubernetes, Orchestra replaces a StatefulSet's pods while their node is unreachable, but not
+        such a pod. For a claim that does not exist yet, its template is checked.
         """
         templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
         names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
@@ -137,9 +137,9 @@ class StatefulSetClaims:
             pod = pods.get(ordinal)
             if pod is not None:
                 self._report_conflict(owner, claim)
-            owners = owners_of(owner, claim, pod, is_waiting=ordinal in waiting)
-            if owners != list(claim.metadata.ownerReferences):
-                await self._set_owners(owner, claim, pod, owners)
+            references = owners_of(owner, claim, pod, is_waiting=ordinal in waiting)
+            if references != list(claim.metadata.ownerReferences):
+                await self._set_owners(owner, claim, pod, references)
 
     def _report_conflict(self, owner: apps.StatefulSet, claim: VolumeClaim) -> None:
         """Records one event when another controller keeps the retention policy from applying to a claim."""

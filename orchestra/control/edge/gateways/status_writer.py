@@ -137,8 +137,8 @@ class GatewayStatusReconciler:
         if key.kind == GATEWAY:
             return await self._reconcile_gateway(key, obj, now)
         if obj is None:
-            # Create the default class, unless the CustomResourceDefinition of its kind is being deleted.
-            # `defined` is the cache of the CustomResourceDefinitions.
+            # Create the default class, unless the CustomResourceDefinition (CRD) of GatewayClass is being
+            # deleted. `defined` is the cache of the CRDs.
             if key == DEFAULT_CLASS_REF and not self._objects.defined.is_deleted(cache.kind):
                 with suppress(AlreadyExists):
                     await self._objects.create(default_gateway_class(cache.kind))
@@ -185,7 +185,8 @@ class GatewayStatusReconciler:
         service = await self._reconcile_service(plan) if plan.fronts else ""
         proxies = self._edge.proxies
         # If the cluster has no addresses to assign to LoadBalancer Services, a Gateway can also be served on
-        # ports of the nodes' own IP addresses, such as 80 and 443. `plan.node_fronts` has those fronts.
+        # ports of the nodes' own IP addresses, such as 80 and 443. `plan.node_fronts` has those fronts, which
+        # the Gateway shares with Ingresses and other Gateways.
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
         now_ns = self._objects.clock.wall_ns()
@@ -212,6 +213,7 @@ class GatewayStatusReconciler:
 
     def _is_orphaned(self, key: ResourceRef, obj: custom.CustomObject) -> bool:
         """Whether a Gateway that Orchestra served has lost its class, so that no controller updates it."""
+        # A front Service shows that the Gateway was served by Orchestra, and not by another controller.
         service = self._edge.context.informers.of(SERVICE).get(key.namespace, service_name(key.name))
         if service is None or not is_front_service(service):
             return False

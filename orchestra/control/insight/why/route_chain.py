@@ -4,9 +4,9 @@ It extends CauseChain (`chain.py`), which explains workloads and pods. One Route
 question of the web dashboard and of the diagnostic commands `orchestra why` and `orchestra doctor`. The
 checks themselves are in `route_checks/`.
 
-An "entry" is an Ingress, a Gateway or a Gateway API route, such as an HTTPRoute. It `is_ours` if Orchestra's
-proxy serves it, and not another controller. An "observation" is the result of one check, with one of the
-states below. Its `is_problem` is true for BAD, and for BUSY unless the check has set its flag `is_minor`.
+An "entry" is an Ingress, a Gateway or a Gateway API route, such as an HTTPRoute. `entry.is_ours` is true if
+Orchestra's proxy serves it, and not another controller. An "observation" is the result of one check, with one
+of the states below. Its `is_problem` is true for BAD, and for BUSY unless the check has marked it as minor.
 
 An explanation is a tree, stored as a list of "steps" with their depth. A step's `ref` names its object. The
 states of a step are WELL (healthy), BUSY (making progress, or a warning), BAD (needs attention) and IDLE
@@ -84,7 +84,7 @@ class RouteChain(CauseChain):
         """Returns the steps for an object. There are none if its kind has no explanation."""
         kind = kind_of(obj)
         if isinstance(obj, core.Service):
-            await self._probe([obj])
+            await self._fetch_listening_ports([obj])
             observations = await self._services.check_service(obj)
             await self._explain_service(ObjectName.of(obj), observations, depth=0)
         elif is_entry_point(kind):
@@ -111,10 +111,10 @@ class RouteChain(CauseChain):
                 candidates.append((entry, matches))
         if not candidates:
             raise NotFound(f'no Ingress or route that you may list has the host "{url.host}"')
-        # The most specific matching rule gets the request: the one with the highest `match.rank`. But a rule
-        # may depend on something that is not evaluated here, such as a regular expression or a header, and
-        # then `is_certain` is false. So show the best certain match, and all matches that rank as high or
-        # higher, since any of them could be the one.
+        # The most specific matching rule gets the request: the one with the highest `match.rank`, a tuple.
+        # But a rule may depend on something that is not evaluated here, such as a regular expression or a
+        # header, and then `is_certain` is false. So show the best certain match, and all matches that rank as
+        # high or higher, since any of them could be the one.
         certain = [match.rank for _, matches in candidates for _, match in matches if match.is_certain]
         best = max(certain, default=())
         chosen = [
@@ -134,7 +134,7 @@ class RouteChain(CauseChain):
         kind = self._objects.kinds.in_group(name.group, name.kind)
         return kind is not None and await self._permissions.may_list(kind, name.namespace)
 
-    async def _probe(self, services: Iterable[core.Service]) -> None:
+    async def _fetch_listening_ports(self, services: Iterable[core.Service]) -> None:
         """Fetches from the nodes which ports the Services' pods listen on."""
         pods = set()
         for service in services:
@@ -174,7 +174,7 @@ class RouteChain(CauseChain):
             for backend in rule.backends:
                 first_rules.setdefault(backend, rule)
         services = (self._find(kinds.SERVICE, each.namespace, each.service) for each in first_rules)
-        await self._probe(each for each in services if each is not None)
+        await self._fetch_listening_ports(each for each in services if each is not None)
         checked = [
             (rule, backend, await self._services.check_backend(backend, is_proxied=entry.is_ours))
             for backend, rule in first_rules.items()
@@ -275,7 +275,7 @@ class RouteChain(CauseChain):
                 services[name] = service
         if not services:
             return
-        await self._probe(services.values())
+        await self._fetch_listening_ports(services.values())
         keys = {(namespace, name) for name in services}
         shown = 0
         async for entry in self._entries.check_all(namespace):

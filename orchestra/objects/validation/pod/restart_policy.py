@@ -15,7 +15,6 @@ _EXIT_CODES_MAX = 255
 
 def validate_restart_policy(errors: FieldErrors, container: core.Container, path: str) -> None:
     """Checks restartPolicy and restartPolicyRules."""
-    # If the container has this field, its value must be one of `_POLICIES`.
     errors.one_of_if_set(path, container, "restartPolicy", _POLICIES)
     rules = container.restartPolicyRules
     if rules and not container.restartPolicy:

@@ -78,21 +78,21 @@ def _validate_metric(errors: FieldErrors, metric: v2.MetricSpec, path: str) -> N
 def _validate_metric_source(errors: FieldErrors, field: _SourceField, source: Any, path: str) -> None:
     """Checks a metric source, such as a PodsMetricSource. `field` is its name in the MetricSpec."""
     target = source.target
-    field_path = f"{path}.target"
+    target_path = f"{path}.target"
     has_value = target.HasField("value")
     has_average_value = target.HasField("averageValue")
     has_utilization = target.HasField("averageUtilization")
-    _validate_metric_target(errors, target, field_path)
+    _validate_metric_target(errors, target, target_path)
     if field in ("resource", "containerResource"):
         check_not_empty(errors, f"{path}.name", source.name, "must specify a resource name")
         if not has_average_value and not has_utilization:
             errors.required(
-                f"{field_path}.averageUtilization",
+                f"{target_path}.averageUtilization",
                 "must set either a target raw value or a target utilization",
             )
         if has_average_value and has_utilization:
             errors.forbidden(
-                f"{field_path}.averageValue", "may not set both a target raw value and a target utilization"
+                f"{target_path}.averageValue", "may not set both a target raw value and a target utilization"
             )
     else:
         name = source.metric.name
@@ -106,7 +106,7 @@ def _validate_metric_source(errors: FieldErrors, field: _SourceField, source: An
     elif field == "pods":
         check_not_empty(
             errors,
-            f"{field_path}.averageValue",
+            f"{target_path}.averageValue",
             has_average_value,
             "must specify a positive target averageValue",
         )
@@ -114,16 +114,16 @@ def _validate_metric_source(errors: FieldErrors, field: _SourceField, source: An
         _validate_reference(errors, source.describedObject, f"{path}.describedObject")
         check_not_empty(
             errors,
-            f"{field_path}.averageValue",
+            f"{target_path}.averageValue",
             has_value or has_average_value,
             "must set either a target value or averageValue",
         )
     elif field == "external":
         detail = "must set either a target value for metric or a per-pod target"
-        check_not_empty(errors, f"{field_path}.averageValue", has_value or has_average_value, detail)
+        check_not_empty(errors, f"{target_path}.averageValue", has_value or has_average_value, detail)
         if has_value and has_average_value:
             errors.forbidden(
-                f"{field_path}.value", "may not set both a target value for metric and a per-pod target"
+                f"{target_path}.value", "may not set both a target value for metric and a per-pod target"
             )
 
 

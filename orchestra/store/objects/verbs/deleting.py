@@ -72,7 +72,7 @@ async def delete_matching(
                 return count
             after = page.kvs[-1].key
     except Unavailable as error:
-        # Do not promise the client that its request had no effect, because some objects may be gone already.
+        # `not_done` would tell the client that its request had no effect, but some objects may be gone.
         error.not_done = False
         raise
 
@@ -80,7 +80,7 @@ async def delete_matching(
 async def remove_unreadable(store: GuardedStore, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
     """Deletes a key whose value cannot be decoded, and returns an object with only its name.
 
-    `store` is the cluster's etcd-like key-value store. Its "guards" make a deposed leader's writes fail.
+    `store` is the cluster's etcd-like key-value store.
     Raises: Conflict if the value is decodable after all, or has changed since it was read.
     """
     obj = name_only(kind, kv.key)

@@ -80,8 +80,8 @@ class WebhookIndex:
     def is_needed_by_webhook_pod(self, attributes: Attributes) -> bool:
         """Returns whether this is a node's write that a webhook's own pod may need to start or become ready.
 
-        A failed webhook call must not block such a write, or the webhook could never recover from a restart.
-        A node is recognized by the group system:nodes (NODES_GROUP).
+        Unlike Kubernetes, Orchestra lets such a write pass if a webhook call fails, even with failurePolicy
+        Fail. Otherwise the webhook could never recover from a restart. NODES_GROUP is system:nodes.
         """
         return (
             (attributes.form.plural, attributes.subresource) in _POD_STARTUP_WRITES

@@ -5,7 +5,8 @@ another node for failover. The *record* is the annotation of the PersistentVolum
 
 A *chore* (`Cleanup`) is an entry in that record for clean-up that a node still has to do, for example after
 the volume has moved to another node. It is carried out once that node is connected. Its `what` describes the
-data for Events, such as "snapshot daily". There are three cases:
+data for Events, such as "snapshot daily". Its `remove` lists folders, and its `keep` describes one copy. That
+copy's name is the name of a snapshot, or the constant REPLICA for the replica. There are three cases:
 
 - With only `remove`, the node deletes those folders.
 - With only `keep`, the node renames its outdated data, which becomes the snapshot or replica in `keep`.
@@ -13,8 +14,7 @@ data for Events, such as "snapshot daily". There are three cases:
   The node deletes the folders in `remove`. The attempt may already have saved the node's previous data as the
   snapshot in `keep`. If that snapshot exists, it is added to the record.
 
-On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy. Every
-deletion of a copy is planned here.
+On a node, `DATA_FOLDER` has the volume's data, and `COPY_FOLDER` has its replica or an incoming copy.
 
 The input is a `VolumeObserved`, which has the volume's current node, its pods, and its record (`copies()`).
 The output is a step for the volume controller. For a `RunJob` (unrelated to Kubernetes Jobs), the controller
