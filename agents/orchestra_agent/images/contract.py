@@ -55,7 +55,7 @@ class NotAPushedFolder(ImageFailure):
 class ImageConfig:
     """An image's defaults for running a container. Source: the OCI image specification, config.md.
 
-    The field names are keys in facts.json, the file in which the node keeps each image's metadata.
+    Do not rename the fields: their names are JSON keys in the metadata that the node stores for each image.
     """
 
     entrypoint: tuple[str, ...] = ()
@@ -107,7 +107,7 @@ class ListedImage:
     # The image's names, each with its tag.
     names: tuple[str, ...]
     size_bytes: int
-    # When the image was last pulled, or a caller began or ceased to use it, in Unix nanoseconds.
+    # When the image was last pulled, held or released (see `Images` below), in Unix nanoseconds.
     used_ns: int
     # Whether a caller of `Images` is using the image, so that it cannot be removed.
     is_held: bool

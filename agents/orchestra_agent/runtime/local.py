@@ -70,7 +70,7 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 # The values for keys that an older spawner omits from its reply to "list":
 #   confines        whether the spawner can hide the node's files from a pod
 #   apparmor        whether it can apply AppArmor profiles
-#   propagates      whether it understands mount propagation and mount options
+#   propagates      whether it understands the mount fields for Bidirectional propagation and mount options
 #   why_no_users    why pods cannot have user namespaces, or "" if they can
 #   read_only       why the node has no overlayfs, without which root file systems are read-only; or ""
 #   stacks_layers   whether a container's image may have several layers
@@ -126,7 +126,7 @@ class LocalRuntime:
             try:
                 upgraded = await running._upgrade(data_dir)
             except RuntimeLost as error:
-                # The spawner was exiting, and its socket exists until it has.
+                # The spawner was already exiting when it accepted the connection.
                 log.warning("the spawner has just ended", why=error)
                 await running.close(stop=False)
                 continue
@@ -144,6 +144,7 @@ class LocalRuntime:
         """Connects to the running spawner of the data directory. Returns None if there is none."""
         if not data_dir.is_dir():
             return None
+        # `SpawnerFiles` has the paths of the spawner's files in the data directory, such as its Unix socket.
         connection = SpawnerFiles(data_dir).connect()
         return None if connection is None else cls(SpawnerClient(SpawnerConnection(connection)))
 
@@ -275,8 +276,8 @@ class LocalRuntime:
                 agent=self._agent_proc,
                 # A running container whose PID namespace this one joins, or "".
                 beside=spec.target,
-                # `base` is "image" if the root file system is the image in `layers`. With "node", "live" or
-                # "programs", it is made from the node's file system.
+                # `base` is the source of the root file system: "image" for the image in `layers`, "node" for
+                # a writable overlay of the node's files, "live" for those files read-only, or "programs".
                 base=spec.root.base,
                 layers=spec.root.layers,
                 # If `base` is "programs", the container sees only these paths of the node, which hold its
@@ -360,7 +361,7 @@ class LocalRuntime:
                 "columns": streams.columns,
             },
         )
-        # `SpawnerClient` has added this key, with the RunningCommand.
+        # "handle" is not from the spawner: `SpawnerClient` adds it to the reply.
         return reply["handle"]
 
     async def hang_up(self, command: str) -> None:
@@ -393,6 +394,7 @@ class LocalRuntime:
         reply = await self._client.call("list", agent=self._agent_proc, try_users=True)
         reply = {**_LIST_DEFAULTS, **reply}
         self._can_propagate_mounts = reply["propagates"]
+        # "isolated" says whether containers get Linux namespaces, rather than run as plain processes.
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._can_confine = reply["confines"]
         self.stacks_layers = reply["stacks_layers"]
@@ -468,7 +470,8 @@ class LocalRuntime:
         except RuntimeFailure as error:
             if error.errno:
                 raise OSError(error.errno, os.strerror(error.errno)) from None
-            # A spawner that could not be upgraded does not know this request. Listen in this process instead.
+            # A spawner that could not be upgraded does not know this request. `OwnSockets` listens in this
+            # process instead, and its socket closes when the agent exits.
             return await OwnSockets().listen(host, port)
         return socket.socket(fileno=reply["given"][0])
 
@@ -514,7 +517,7 @@ def _security_settings(security: Security) -> protocol.SecuritySettings:
         "image_user": security.image_user,
         # Whether the node's files are hidden, because the pod's namespace enforces baseline or restricted.
         "confined": security.confined,
-        # Whether the process inherits the agent's supplementary groups.
+        # Whether the process inherits the agent's supplementary groups instead of getting its own.
         "keeps_groups": security.keeps_groups,
         # Whether the container's root file system is an image, rather than the node's files.
         "of_image": security.of_image,

@@ -2,7 +2,7 @@
 
 Orchestra can use its own gRPC implementation or grpcio. With both, these messages appear in
 `CallError.details`, so callers can compare against the constants. Users see them after an address, as in
-"cannot connect to HOST: it does not answer". So "it" always means the peer.
+"cannot connect to HOST: it does not answer". In every message, "it" means the other end of the connection.
 """
 
 from typing import Final

@@ -1,7 +1,7 @@
 """Prints the summary of `orchestra up` once its local cluster runs: the objects, and how to reach them.
 
 `up.py` calls it. The summary has tables of the nodes, pods and Services, the applications' URLs, a link to
-the dashboard, and the commands that point the command line and kubectl at this cluster's masters (control
+the dashboard, and the commands that point the `orchestra` CLI and kubectl at this cluster's masters (control
 plane servers).
 """
 
@@ -34,8 +34,8 @@ async def print_state(client: "Client", cluster: LocalCluster, ingress_url_lines
     from orchestra.cli.printing.tables import TableOptions, TablePrinter
     from orchestra.objects.network.dns_service import is_served_by_nodes
 
-    # Two of Orchestra's own components are left out, since they are not the user's applications: the built-in
-    # kube-dns Service (`is_served_by_nodes`), and the proxy that serves Ingresses.
+    # Orchestra's built-in kube-dns Service and its Ingress proxy are left out, since they are not the user's
+    # applications. `is_served_by_nodes` is true only for that Service.
     services = [each for each in (await client.list(SERVICE)).items if not is_served_by_nodes(each)]
     for kind in (NODE, POD, SERVICE):
         found = services if kind is SERVICE else (await client.list(kind)).items
@@ -58,8 +58,8 @@ async def print_state(client: "Client", cluster: LocalCluster, ingress_url_lines
     link = sign_in_link(f"http://{first_server}/dashboard/", sign_in_code)
     instructions = how_to_reach(cluster.server, cluster.data_dir, os.environ)
     print("\n".join([*ingress_url_lines, f"to see it in a browser: {link}", *instructions]))
-    # Without --server, the command below would use the server of the current context or of $ORCHESTRA_SERVER,
-    # or else the default address.
+    # `is_server_configured` means that the current context or $ORCHESTRA_SERVER names a server. Without
+    # --server, the command below would use that server, or else the default address.
     needs_server_flag = resolve_settings().is_server_configured or first_server != DEFAULT_SERVER
     flag = f" --server={first_server}" if needs_server_flag else ""
     print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)

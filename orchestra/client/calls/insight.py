@@ -18,7 +18,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 if TYPE_CHECKING:
     from orchestra.pb.insight_v1_pb2_grpc import InsightAsyncStub
 
-# The first overview of a large cluster reads all of its pods.
+# The timeout of `summary`. It is long because the server's first answer requires reading all pods.
 _OVERVIEW_SECONDS = 6 * UNARY_SECONDS_DEFAULT
 
 
@@ -62,9 +62,8 @@ async def summary(connection: Connection, namespace: str, problems: int, timeout
                 raise error from None
             # The next attempt goes to the next server.
             connection.fail_over(endpoint)
-            # `failure.sent` means that the request may have reached a server, which may be waiting for a
-            # leader election. With `answered`, a client of several servers keeps retrying long enough for
-            # that election to finish.
+            # `failure.sent` means that the request may have reached a server. That server may be waiting for
+            # a leader election, so `answered=True` makes a client of several servers retry for longer.
             if not await attempts.wait_for_retry(answered=failure.sent):
                 raise error from None
         else:

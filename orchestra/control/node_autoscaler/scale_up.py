@@ -7,7 +7,7 @@ unrelated: it is the scheduler's summary of a pod's requests and constraints.
 
 A node that the autoscaler removes goes through *stages*, of which the first is *draining*: its pods are
 evicted. A node is *usable* if it is Ready, and has no `node.kubernetes.io/` taint other than `unschedulable`.
-`plan.fill_plan` runs this module, with the cluster's state as `ScalingInput`.
+`fill_plan` in `plan.py` runs `ScaleUpPlanner`, with the cluster's state as `ScalingInput`.
 """
 
 from collections import Counter
@@ -30,7 +30,10 @@ NODES_PER_PLAN_MAX: Final = 100
 
 
 class ScaleUpPlanner:
-    """Places each pending pod on an existing or ordered node, else on a draining node, else on a new one."""
+    """Finds a node for each pending pod.
+
+    It prefers a node that exists or is already ordered, then cancels a drain, and only then orders a node.
+    """
 
     def __init__(self, cluster: ScalingInput, model: ClusterModel, plan: ScalingPlan) -> None:
         self._cluster = cluster
@@ -44,7 +47,7 @@ class ScaleUpPlanner:
             if not each.metadata.HasField("deletionTimestamp")
         ]
         self._draining = [name for name, node in model.nodes.items() if stage_of(node).name == DRAINING]
-        # The names of all simulated nodes, in the order in which they were added to the model.
+        # The names of all simulated nodes, oldest first.
         self._simulated: list[str] = []
         # The simulated nodes that this plan orders, each with the name of its shape.
         self._ordered: dict[str, str] = {}
@@ -54,7 +57,7 @@ class ScaleUpPlanner:
         self._examples: dict[str, core.Node | None] = {}
         # By shape: the name of its newest schedulable node, or "".
         self._newest: dict[str, str] = {}
-        # Caches why a pod with these requirements got no node. Placing any pod clears it.
+        # Why a pod with these requirements (a `PodShape`) got no node. Placing any pod clears this cache.
         self._failure_reasons: dict[PodShape, str] = {}
 
     def run(self) -> Iterator[None]:
@@ -66,7 +69,7 @@ class ScaleUpPlanner:
         # The node name "" selects the unscheduled pods.
         for pod in self._model.pods_on(""):
             if _needs_node(pod):
-                waiting.append((_placement_order(pod), len(waiting), pod))
+                waiting.append((_placement_sort_key(pod), len(waiting), pod))
             yield
         for _, _, pod in sorted(waiting):
             self._place(pod)
@@ -222,7 +225,7 @@ def _is_unschedulable(pod: core.Pod) -> bool:
     )
 
 
-def _placement_order(pod: core.Pod) -> tuple[bool, int, int, int, str]:
+def _placement_sort_key(pod: core.Pod) -> tuple[bool, int, int, int, str]:
     """Returns a sort key: DaemonSets' pods first, then by priority, then by size, to pack tightly."""
     amounts = pod_amounts(pod.spec)  # The pod's total requests, as integers by resource.
     size = -amounts.get("cpu", 0), -amounts.get("memory", 0)

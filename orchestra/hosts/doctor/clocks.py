@@ -4,10 +4,10 @@
 description (`MachineFacts`), and yields findings: a problem with its remedy, and perhaps a `fix`, a shell
 command that applies the remedy.
 
-A wrong clock is only a warning: Raft does not use the time of day, and Orchestra's certificates are valid
-from 1970 to 9999. A `ClockOffset`, such as `facts.clock`, says how far a machine's clock is ahead of the
-local clock, that of the computer that runs the command. It is a range, because the exact moment of the
-reading is unknown. `facts.time_settings` has the lines that `timedatectl show` prints.
+A wrong clock is only a warning: the cluster's consensus (Raft) does not use the time of day, and Orchestra's
+certificates are valid from 1970 to 9999. A `ClockOffset`, such as `facts.clock`, says how far a machine's
+clock is ahead of the local clock, that of the computer that runs the command. It is a range, because the
+exact moment of the reading is unknown. `facts.time_settings` has the lines that `timedatectl show` prints.
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,7 +29,7 @@ _SET_NTP: Final = "timedatectl set-ntp true"
 
 def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding]:
     """Yields the problems of a machine's clock that are visible without comparing it with another clock."""
-    # The age is the time since /etc/passwd was written, so it is negative only if the clock is behind.
+    # `system_age_seconds` is the age of /etc/passwd by the machine's clock. If negative, the clock is behind.
     if facts.system_age_seconds < -_BEHIND_FILES_SECONDS_MAX:
         behind = human_duration(-facts.system_age_seconds)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")
@@ -58,7 +58,7 @@ def clock_skew_findings(
 ) -> Iterator[Finding]:
     """Yields a finding if a machine's clock is certainly too far from a reference clock.
 
-    Both offsets are ranges, and only the gap between the ranges counts, so a slow reading raises no false
+    Both offsets are ranges, and only the gap between the ranges counts, so network delay raises no false
     alarm. `reference_name` names the reference clock in the message.
     """
     ahead = facts.clock.min_seconds - reference.max_seconds

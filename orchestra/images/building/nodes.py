@@ -25,7 +25,7 @@ from orchestra.images.oci.targets import ARM_ON_64_BITS, NodeTarget, version_num
 
 # The most kinds of nodes that one push builds images for.
 TARGETS_MAX: Final = 16
-_NAMES_MAX: Final = 5
+_LISTED_NAMES_MAX: Final = 5
 
 
 class TargetNode(NamedTuple):
@@ -57,8 +57,8 @@ async def no_cluster() -> TargetCluster:
 def names_of(nodes: Iterable[TargetNode]) -> str:
     """Returns the first few names of nodes, for a sentence."""
     names = sorted(each.name for each in nodes)
-    more = len(names) - _NAMES_MAX
-    listed = ", ".join(names[:_NAMES_MAX])
+    more = len(names) - _LISTED_NAMES_MAX
+    listed = ", ".join(names[:_LISTED_NAMES_MAX])
     return f"{listed} and {more} more" if more > 0 else listed
 
 
@@ -134,20 +134,20 @@ async def warnings_of(
 
 async def _incompatibility(image: ImageTree, node: TargetNode, undeclared_needs: NodeTarget | None) -> str:
     """Returns "" if a node can run an image. Otherwise returns the node's properties that prevent it."""
-    own = node.target
+    target = node.target
     try:
         # The image of the index that this node would run. It is an error if there is none.
-        chosen = image.image_for_node(own)
+        chosen = image.image_for_node(target)
     except FormatError:
         # If the images need a certain C library or Python version, report the node's versions too.
         needs_libc_or_python = any(
             {labels.LIBC, labels.PYTHON} & set(each.descriptor.annotations) for each in image.images
         )
-        return str(own if needs_libc_or_python else own.platform)
-    if undeclared_needs and not own.satisfies(
-        undeclared_needs._replace(platform=chosen.descriptor.platform or own.platform)
+        return str(target if needs_libc_or_python else target.platform)
+    if undeclared_needs and not target.satisfies(
+        undeclared_needs._replace(platform=chosen.descriptor.platform or target.platform)
     ):
-        return str(own)
+        return str(target)
     try:
         config = await chosen.config()
     except FormatError:
@@ -155,11 +155,11 @@ async def _incompatibility(image: ImageTree, node: TargetNode, undeclared_needs:
         return ""
     # `member` reads a field of a JSON object, and checks its type.
     architecture = platform_of(member(config, "architecture", str)).architecture
-    # `own.kernel` is the platform of the node's kernel, which may be 64-bit although its programs are 32-bit.
-    runnable_architectures = [each.architecture for each in own.kernel.compatible_platforms()]
+    # `kernel` is the platform of the node's kernel, which may be 64-bit although its programs are 32-bit.
+    runnable_architectures = [each.architecture for each in target.kernel.compatible_platforms()]
     if architecture not in ("", "unknown", *runnable_architectures):
-        return str(own.platform)
-    # An image without a base image has the label BASE with the value NODE.
+        return str(target.platform)
+    # Orchestra labels an image that has no base image with orchestra.dev/base=node.
     has_base = string_map(member(config, "config", dict), "Labels").get(labels.BASE) != labels.NODE
     if has_base and not node.has_namespaces:
         return "no namespaces, which an image with a base needs"

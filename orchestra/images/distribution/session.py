@@ -255,7 +255,7 @@ class RegistrySession:
             if response.status < 300:
                 async with response:
                     # The extra byte lets `token_in` detect a response that is too long.
-                    return tokens.token_in(await read_up_to(response, tokens.ANSWER_BYTES_MAX + 1))
+                    return tokens.token_in(await read_up_to(response, tokens.RESPONSE_BYTES_MAX + 1))
             refusals.append(await _error_of(response))
             if response.status not in tokens.TRY_OTHER_METHOD_STATUSES:
                 break

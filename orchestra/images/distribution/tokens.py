@@ -14,7 +14,7 @@ from orchestra.images.distribution.endpoints import Login
 from orchestra.images.oci.documents import load_object, member
 from orchestra.images.oci.errors import FormatError
 
-ANSWER_BYTES_MAX: Final = 1 << 16
+RESPONSE_BYTES_MAX: Final = 1 << 16
 # Some token servers support only GET, and some only POST. After one of these statuses, try the other method.
 TRY_OTHER_METHOD_STATUSES: Final = (400, 401, 404, 405)
 _PARAMETER: Final = re.compile(r'\b(\w+)=(?:"((?:[^"\\]|\\.)*)"|([^\s,]*))')
@@ -40,8 +40,9 @@ def bearer_challenge(headers: Iterable[str]) -> dict[str, str] | None:
 
 
 def token_requests(challenge: Mapping[str, str], scope: str, login: Login) -> list[TokenRequest]:
-    """Returns the requests to try in turn: a GET as Docker sends it and, with credentials, an OAuth 2 POST.
+    """Returns the requests for a token, in the order in which to try them.
 
+    There is always a GET, as Docker sends it. With credentials, there is also an OAuth 2 POST.
     `scope` is the access to ask for, such as "repository:library/nginx:pull".
 
     Raises: ValueError if the challenge's realm is no URL.
@@ -73,7 +74,7 @@ def token_in(data: bytes) -> str:
 
     Raises: FormatError. The caller adds the server's name, to which "its" in the message refers.
     """
-    answer = load_object(data, what="its answer", bytes_max=ANSWER_BYTES_MAX)
+    answer = load_object(data, what="its answer", bytes_max=RESPONSE_BYTES_MAX)
     # `member` returns "" for a missing key, and raises FormatError for a value of another type.
     if not (token := member(answer, "access_token", str) or member(answer, "token", str)):
         raise FormatError("its answer has no token")

@@ -1,9 +1,9 @@
 """Server-side apply for custom kinds: derives from a schema which parts of an object field managers can own.
 
-The result is a `Layout` (see `orchestra.objects.ownership.layouts`), which has the type of each value,
-whether it is atomic, and the keys of lists. Its `expected` is the name of the type in error messages.
-DEDUCED, named after Kubernetes' "deduced" type, is the layout of a value without a schema. SCALAR accepts any
-string, number or boolean. A `node` is the compiled schema of a value.
+The result is a `Layout`, which has the type of each value, whether it is atomic, and the keys of lists.
+`Layout.expected` is the name of the type in error messages. DEDUCED, named after Kubernetes' "deduced" type,
+is the layout of a value without a schema. SCALAR accepts any string, number or boolean. A `node` is the
+compiled schema of a value.
 
 Source: k8s.io/kube-openapi/pkg/schemaconv.
 """
@@ -28,7 +28,7 @@ def layout_of_schema(root: SchemaNode) -> Layout:
 class _LayoutBuilder:
     """Builds the layouts of one schema.
 
-    It is a class because recursive nested functions would form a reference cycle that keeps the schema alive.
+    Recursive closures in place of this class would form a reference cycle, which keeps the schema in memory.
     """
 
     def __init__(self, root: SchemaNode) -> None:
@@ -85,7 +85,7 @@ def disallowed_nulls(node: SchemaNode, applied: Any, merged: Any, path: str) -> 
     """
     if isinstance(merged, list) and node.items is not None:
         # Pair each merged item with the applied item that has the same values in the list's key fields.
-        # `Layout.step` encodes these values as one string, such as `k:{"name":"web"}`.
+        # `Layout.step` returns an item's path element in managedFields, such as `k:{"name":"web"}`.
         key_string = Layout(types=(list,), expected="list", keys=dict.fromkeys(node.list_keys)).step
         by_key = {key_string(item): item for item in applied} if node.list_keys and applied else {}
         for index, item in enumerate(merged):

@@ -4,9 +4,9 @@
 
 `records.py` defines the file header and the records. Each record begins with a fixed-size prefix, its "head",
 which gives its length and has its own checksum. A record's `index` is its position in the file, counted from
-1. Every other index in this module is that of an entry in the Raft log. The chunks are opaque here. The END
-record contains a BLAKE2b digest of everything before it. A backup file of the cluster begins with a snapshot
-in the same format.
+1. Every other index in this module is that of an entry in the Raft log. The chunks hold the store's contents,
+which this module does not parse. The END record contains a BLAKE2b digest of everything before it. A backup
+file of the cluster begins with a snapshot in the same format.
 
 `Disk` is the interface to the file system. A `MemberIdentity` has the ids of the cluster and of this member
 of its Raft group. They are written into the header, and reading another member's file raises WrongIdentity.
@@ -40,7 +40,6 @@ from orchestra.store.persistence.records import (
 
 MAGIC = b"ORCHSNP\n"
 _FILE_NAME = re.compile(r"[0-9a-f]{16}\.snapshot")
-# How many snapshots are kept.
 KEPT_SNAPSHOTS = 2
 # The types of records.
 CHUNK = 1
@@ -49,7 +48,8 @@ DIGEST_BYTES = 32
 # A snapshot file is synced each time this many bytes have been written, because one large sync at the end
 # would delay the syncs of the Raft log.
 _SYNC_BYTES = 4 * 1024 * 1024
-# The most zero bytes after the END record. A backup from `etcdctl snapshot save` is padded to whole pages.
+# The limit on zero bytes after the END record. Orchestra also serves etcd's API, and pads a backup to whole
+# pages when `etcdctl snapshot save` fetches it.
 _PADDING_BYTES_MAX = 4096
 # The advice at the end of the message of a Damaged error.
 _REMEDY = "Remove the file to start from the previous snapshot, if the log still reaches back that far."

@@ -32,7 +32,8 @@ class JoinState(NamedTuple):
     # masters, separated by commas. If a master rejects the node's credentials, and the agent's settings now
     # have a different token, the node joins again.
     joined_by: str = ""
-    # Identifies the set of certificate authorities in ca.crt. A master sends it with each certificate.
+    # Identifies the set of certificate authorities in ca.crt. A master sends it with each certificate, and
+    # the node reports it back, so that the masters know which authorities the node trusts.
     version: str = ""
     # The masters' last known addresses, separated by commas.
     masters: str = ""
@@ -74,7 +75,8 @@ class IdentityFiles:
     def save(self, state: JoinState, issued: pb.Certificate | None = None) -> None:
         """Writes the state, and before it a newly issued certificate if there is one.
 
-        A crash between the writes is harmless, because any mix of old and new files works. Raises: OSError.
+        A crash between the writes leaves no mismatched key and certificate in use: a renewal keeps the key,
+        and a join deletes state.json before it replaces the key. Raises: OSError.
         """
         if issued is not None:
             self.write(self.authorities, issued.authorities)

@@ -5,7 +5,7 @@ client, and the socket to the endpoint (the backend). The *balancer* chooses amo
 of a Service, which are in its `route.addresses`.
 
 Unlike Kubernetes, Orchestra can stop all pods of an idle Service ("scale to zero"), and start them again when
-a client connects. Until a pod listens, new connections wait at the balancer's *gate*, which "holds" them.
+a client connects. While `gate.holds` is true, new connections wait at the balancer's *gate* for such a pod.
 
 This uses asyncio's transports rather than streams: bytes go from one socket's callback into the other
 socket's buffer, and a full buffer pauses reading on the other side.
@@ -22,9 +22,9 @@ from orchestra_agent.network.services.endpoints import Address
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.unhealthy import UNREACHABLE, UnhealthyEndpoints
 
-# How long a client waits for an endpoint when there is none, or none accepts.
+# How long a client waits for an endpoint to appear, or to recover after all have failed.
 _WAIT_FOR_ENDPOINT_S: Final = 1.0
-# How long endpoints are tried in total before the client's connection is reset.
+# No new connection attempt begins after this time. The client's connection is reset instead.
 _TOTAL_TIMEOUT_S: Final = 5.0
 _CONNECT_TIMEOUT_S: Final = 2.0
 # The connect timeout while there is another endpoint to try. Within one network, connecting takes a few
@@ -37,7 +37,7 @@ _RETRY_S: Final = 0.2
 class SideOwner(Protocol):
     """The connection to which a ProxySide belongs."""
 
-    # Each side stores itself here when it receives data.
+    # The side whose remote end has sent the latest data. Each side sets this in `data_received`.
     sender: "ProxySide | None"
 
     def lost(self, side: "ProxySide") -> None:
@@ -93,7 +93,7 @@ class ProxySide(asyncio.Protocol):
         self._paused_until_join = False
 
     def read_again(self) -> None:
-        """Resumes reading, which the gate has paused, unless this side waits for `join` or is at EOF."""
+        """Resumes reading after a wait at the gate, unless this side waits for `join` or is at EOF."""
         if self.transport is not None and not self._paused_until_join and not self.at_eof:
             self.transport.resume_reading()
 
@@ -152,7 +152,7 @@ class _Backend(ProxySide):
 
 
 class ConnectionRegistry(Protocol):
-    """The part of NodePortProxy, the class of the userspace proxy, that a connection uses."""
+    """The part of the userspace proxy (`proxy.py`) that a connection uses."""
 
     # The endpoints that have failed to accept a connection. The balancer chooses them last.
     unhealthy: UnhealthyEndpoints
@@ -183,7 +183,7 @@ class ProxiedConnection:
         self._unanswered: Address | None = None
         # The task that finds an endpoint. It stays None if the proxy has refused the connection.
         self._task: asyncio.Task[None] | None = None
-        # The side that last received data, or None if neither has since the last call of `is_idle`.
+        # The side whose remote end last sent data, or None if neither has since the last call of `is_idle`.
         self.sender: ProxySide | None = None
         # The last value of `sender` other than None, as of the last call of `is_idle`.
         self._last_sender: ProxySide | None = None
@@ -233,9 +233,9 @@ class ProxiedConnection:
             if address is None:
                 # There is no endpoint, or none accepts. A restarting program may accept again without any
                 # change to the EndpointSlices, so all endpoints are retried after a pause.
-                # After a restart of the agent, `may_be_asleep` is true while it knows the Service only from
-                # its own disk. The Service may since have been scaled to zero, and then needs longer to get
-                # an endpoint. So the client may wait for up to HOLD_SECONDS before the timeouts begin.
+                # `may_be_asleep` means that the Service can scale to zero, and that a restarted agent has not
+                # yet learned from the control plane whether it has pods. One may have to start first, so the
+                # client may wait for up to HOLD_SECONDS before the timeouts begin.
                 if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
                     started_at = now
                 wait_s = min(started_at + max_wait_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)

@@ -41,7 +41,7 @@ _WINDOW_S_MAX = 60.0
 
 
 class PodMeter:
-    """Measures the pods through the container runtime. Concurrent measurements of rates take turns."""
+    """Measures the pods through the container runtime. Concurrent calls of `measure` run one at a time."""
 
     def __init__(self, runtime: Runtime, clock: Clock) -> None:
         self.runtime = runtime
@@ -50,8 +50,8 @@ class PodMeter:
         self._last = UsageSnapshot()
         self._history_meter: HistoryMeter | None = None
         self._lock = asyncio.Lock()
-        # The running `_answer` tasks, referenced here so that they are not garbage collected. Their number is
-        # not limited, because a master sends one request for all clients that are asking the same question.
+        # The running `_answer` tasks, referenced here so that they are not garbage collected. Their number
+        # needs no limit, because a master merges concurrent identical requests into one.
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def read(self) -> UsageSnapshot:
@@ -99,7 +99,7 @@ class PodMeter:
                 # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
                 # that contain the cgroups of all pods.
                 add_peaks(report.pods, await self.runtime.cgroup_folders())
-            # The modules below are imported on first use, so an agent spends no memory on unused ones.
+            # To save memory, the modules below are imported only when a request needs them.
             if request.sockets_of:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 

@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.trees_v1_pb2 import Entry, Frame
 
-# The largest frame. An Entry has a hash of each block of its file, so that of a 2.6 TiB file is this large.
+# An Entry has a hash of each block of its file, and reaches this limit for a file of 2.6 TiB.
 FRAME_BYTES_MAX: Final = 1 << 30
 
 
@@ -34,7 +34,7 @@ class FrameStream:
         self._writer = writer
 
     def send(self, **fields: Any) -> None:
-        """Sends a frame with these fields. It may wait in a buffer until a frame with `end` is sent."""
+        """Sends a frame with these fields. The output is buffered, and flushed by a frame with `end`."""
         data = Frame(**fields).SerializeToString()
         self._writer.write(len(data).to_bytes(4) + data)
         if "end" in fields:

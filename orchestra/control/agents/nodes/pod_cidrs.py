@@ -38,14 +38,14 @@ from orchestra.store.objects.reservations import NO_RESERVATIONS, Reservation, R
 
 log = get_logger("agents")
 
-# The value of this key lists the range of each IP family that was assigned last. The search for a free range
-# continues after it.
-LAST_KEY: Final = b"/registry/ranges/podcidrs"
+# The store key that records the most recently assigned range of each IP family. The search for a free range
+# continues after that range.
+LAST_ASSIGNED_KEY: Final = b"/registry/ranges/podcidrs"
 
 
 def _key_of(block: Network) -> bytes:
     """Returns the key that is written whenever this range is assigned. Only its revision matters."""
-    return LAST_KEY + f"/{block}".encode()
+    return LAST_ASSIGNED_KEY + f"/{block}".encode()
 
 
 def _networks(texts: Iterable[str]) -> list[Network]:
@@ -64,7 +64,7 @@ def _has_old_agent(node: core.Node) -> bool:
 
 
 class PodCidrAllocator:
-    """Assigns ranges to the nodes that use the pod network, and widens a full pod range of the cluster."""
+    """Assigns ranges to the nodes that use the pod network, and widens a cluster range that is full."""
 
     def __init__(self, objects: ObjectStore, informers: Informers) -> None:
         self._objects = objects
@@ -117,8 +117,8 @@ class PodCidrAllocator:
 
         Raises: ApiError.
         """
-        # Only a node whose pods get their own addresses needs ranges. Its label is PODS, or VXLAN if other
-        # nodes can reach these pods only through a tunnel.
+        # Only a node whose pods get their own addresses needs ranges. Its NETWORK_LABEL has the value PODS,
+        # or VXLAN if other nodes can reach these pods only through a tunnel.
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)
@@ -152,7 +152,7 @@ class PodCidrAllocator:
                         for key, kv in zip(keys, found, strict=True)
                     ]
                     return ReservationSet(
-                        reservations, [Put(LAST_KEY, comma_separated(self._last.values()).encode())]
+                        reservations, [Put(LAST_ASSIGNED_KEY, comma_separated(self._last.values()).encode())]
                     )
             return NO_RESERVATIONS
 
@@ -167,7 +167,7 @@ class PodCidrAllocator:
         return why
 
     async def assign_later(self, register: agent.Register, on_wait: Callable[[str], None]) -> None:
-        """Repeats `assign` after each call of `_wake` until the node has its ranges.
+        """Repeats `assign` until the node has its ranges, waiting for a change of a Node or ServiceCIDR.
 
         `on_wait` is called with the reason after each attempt that fails.
         """
@@ -189,7 +189,7 @@ class PodCidrAllocator:
         """
         preferred = [*held, *preferred]
         if not self._last:
-            found = await self._store.get(LAST_KEY)
+            found = await self._store.get(LAST_ASSIGNED_KEY)
             if found:
                 stored_last = {each.version: each for each in _networks(split(found.value.decode()))}
                 self._last = stored_last | self._last
@@ -236,7 +236,7 @@ class PodCidrAllocator:
             )
 
     async def _widen(self, cluster_range: Network, wider: Network) -> str:
-        """Replaces a pod range of the cluster by a wider range. Returns "", or why that is impossible."""
+        """Replaces a cluster range by a wider one. Returns "", or why that is impossible."""
 
         def replace(live: networking.ServiceCIDR) -> None:
             blocks = (wider if each == cluster_range else each for each in ranges_of(live).pods)

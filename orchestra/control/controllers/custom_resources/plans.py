@@ -22,12 +22,12 @@ from orchestra.objects.definition_status import (
 from orchestra.objects.kinds.resources import built_in
 from orchestra.pb.apiextensions import CustomResourceDefinition
 
-_APPROVAL: Final = "api-approved.kubernetes.io"
-_CONFORMANT: Final = "KubernetesAPIApprovalPolicyConformant"
-_ACCEPTED: Final = "the initial names have been accepted"
+_APPROVAL_ANNOTATION: Final = "api-approved.kubernetes.io"
+_APPROVAL_CONDITION: Final = "KubernetesAPIApprovalPolicyConformant"
+_ESTABLISHED_MESSAGE: Final = "the initial names have been accepted"
 # The built-in kinds that are served but never stored, by API group. `built_in()` returns only the stored
-# ones. `_built_in_name_keys` derives each plural as the lower-case kind plus "s". "Node" and "Pod" are no
-# kinds of the metrics API, but are listed to reserve its real plurals, `nodes` and `pods`.
+# ones. `_built_in_name_keys` derives each plural as the lower-case kind plus "s". The metrics API has no
+# kinds "Node" and "Pod". They are listed only to reserve its real plurals, `nodes` and `pods`.
 _UNSTORED: Final = {
     "authentication.k8s.io": ("SelfSubjectReview", "TokenReview"),
     "authorization.k8s.io": (
@@ -126,7 +126,7 @@ def _established_condition(definition: CustomResourceDefinition) -> Condition:
             return Condition(
                 ESTABLISHED, False, "InvalidCABundle", "The conversion webhook CABundle is invalid"
             )
-    return Condition(ESTABLISHED, True, "InitialNamesAccepted", _ACCEPTED)
+    return Condition(ESTABLISHED, True, "InitialNamesAccepted", _ESTABLISHED_MESSAGE)
 
 
 def _approval_conditions(definition: CustomResourceDefinition) -> Iterator[Condition]:
@@ -135,8 +135,8 @@ def _approval_conditions(definition: CustomResourceDefinition) -> Iterator[Condi
     Validation guarantees that such a definition has the approval annotation.
     """
     if f".{definition.spec.group}".endswith((".k8s.io", ".kubernetes.io")):
-        text = definition.metadata.annotations.get(_APPROVAL, "")
+        text = definition.metadata.annotations.get(_APPROVAL_ANNOTATION, "")
         if text.startswith("unapproved"):
-            yield Condition(_CONFORMANT, False, "UnapprovedAnnotation", f'not approved: "{text}"')
+            yield Condition(_APPROVAL_CONDITION, False, "UnapprovedAnnotation", f'not approved: "{text}"')
         else:
-            yield Condition(_CONFORMANT, True, "ApprovedAnnotation", f"approved in {text}")
+            yield Condition(_APPROVAL_CONDITION, True, "ApprovedAnnotation", f"approved in {text}")

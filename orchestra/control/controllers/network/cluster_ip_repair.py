@@ -40,12 +40,12 @@ def _holder(record: networking.IPAddress) -> list[str]:
 
 
 class ClusterIpsReconciler:
-    """Repairs the cluster IPs of Services and their IPAddress objects. The keys identify Services."""
+    """Repairs Services' cluster IPs and IPAddress objects. A `Key` is a Service's (namespace, name)."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
-        # Its `record` method sends a Kubernetes Event, and has nothing to do with IPAddress records.
+        # Sends Kubernetes Events.
         self._recorder = context.recorder("ipallocator-repair-controller")
         self._services = context.informers.of(SERVICE)
         self._records = context.informers.of(IP_ADDRESS)

@@ -1,8 +1,8 @@
 """Collects resource usage from the nodes, for the plots of the dashboard's history.
 
 It runs on the leading master, the control plane server that runs the controllers. The `AgentHub` holds the
-connections ("sessions") of the node agents, and the master's informers. In each "round" the sampler asks
-every agent for a "reading" of each pod: a message with its usage since the last reading.
+connections ("sessions") of the node agents. In each "round" the sampler asks every agent for one "reading"
+for each of its pods: a message with that pod's usage since the previous round.
 
 A "sample" is the usage at one time, which `pack` encodes as a few bytes. The sampler stores one for each pod
 and node, and the sums for each top-level workload, each namespace and the cluster. A "subject" is the key of
@@ -99,8 +99,8 @@ class UsageSampler:
                 # A reading without a name has the node's network traffic.
                 node_sample = node_sample.plus(sample)
             elif pods.revision_of((reading.namespace, reading.name)) is not None:
-                # The pod has a resourceVersion in the informer's cache, so it still exists. Its container
-                # restarts since the last reading also count toward its node's.
+                # The pod has a resourceVersion in the informer's cache, so it still exists. The node's
+                # `restarts` is the sum of its pods' container restarts since the last reading.
                 node_sample = node_sample._replace(restarts=node_sample.restarts + sample.restarts)
                 self._add_pod(reading, sample)
         self._history.series.add((kinds.NODE.kind, "", node), pack(node_sample))

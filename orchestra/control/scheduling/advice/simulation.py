@@ -97,7 +97,7 @@ def preempt(
             if occupant_shape := model.view.placed_shape(each.metadata.uid):
                 namespace_budgets = model.budgets[each.metadata.namespace]
                 budgets = [budget for budget in namespace_budgets if selected_pods(budget, [each])]
-                # Preempting a pod that is not bound to the node yet counts as harmless.
+                # The choice of victims treats a pod that is not bound to the node yet as harmless to evict.
                 is_bound = bool(each.spec.nodeName)
                 found.append(preemption.make_occupant(each, occupant_shape, budgets, is_bound=is_bound))
         return found
@@ -134,8 +134,8 @@ def simulate(
             outcome.placements.append(placement)
             continue
         outcome.stuck = outcome.stuck or step.pod
-        # Only a DaemonSet replaces its pods BY_NODE, and they do not depend on each other. For any other
-        # workload, the first stuck pod ends the simulation.
+        # BY_NODE is a DaemonSet's order, in which each node's pod is replaced independently of the others.
+        # For any other workload, the first stuck pod ends the simulation.
         if subject.order is not ReplacementOrder.BY_NODE:
             break
     return outcome
@@ -162,7 +162,7 @@ def _place(model: SimulatedCluster, subject: SchedulingSubject, step: PlacementS
             model.set_pod(uid, pod=None)
     # `snapshot.storage` simulates the cluster's volumes and their free space.
     if model.snapshot.storage is not None and claim_names(pod):
-        # Until the trial ends, the volumes to be provisioned for this pod count against the node's storage.
+        # Until the trial ends, the pod's unbound PersistentVolumeClaims take up disk space on this node.
         storage_reservation = model.snapshot.storage.used_by(model.view, pod, node)
         model.during_trial(storage_reservation)
     model.set_pod(pod.metadata.uid, pod, node)

@@ -1,9 +1,9 @@
 """Kubernetes' CEL library of named string formats, as in `format.dns1123Label().validate(text)`.
 
-`function` and `method` declare a CEL function by its name, parameter types, result type and implementation,
-and optionally by a function that computes its cost as Kubernetes counts it. An implementation's first
-argument, `run`, is the state of the evaluation. `Optional` is a CEL optional with a value, and NONE is the
-empty one.
+OVERLOADS lists the library's functions. The imported helpers `function` and `method` declare each by its
+name, parameter types, result type and implementation, and optionally by a function that computes its cost as
+Kubernetes counts it. An implementation's first argument, `run`, is the state of the evaluation. `Optional` is
+a CEL optional with a value, and NONE is the empty one.
 """
 
 import re
@@ -40,7 +40,7 @@ class NamedFormat(Opaque):
 
 def _prefix_check(check: Check) -> Check:
     """Adapts a check to a generateName prefix, which may end with a dash."""
-    # Like Kubernetes' maskTrailingDash, this replaces both the dash and the character before it.
+    # Like Kubernetes' maskTrailingDash, this replaces the last two characters by one: "web-" becomes "wea".
     return lambda text: check(text[:-2] + "a" if len(text) > 1 and text.endswith("-") else text)
 
 

@@ -1,7 +1,7 @@
 """Field documentation for security contexts, ephemeral containers and resize policies.
 
-`orchestra explain` and the OpenAPI documents show these texts. The keys are a message name and then a field
-name. The field name "" describes the message itself.
+`orchestra explain` and the OpenAPI documents show these texts. The keys are the name of an API type and then
+a field name. The field name "" describes the type itself.
 
 "The agent" is the node agent, Orchestra's counterpart of the kubelet. Unlike in Kubernetes, a container may
 omit its image, and then runs programs from the node's file system.
@@ -9,7 +9,7 @@ omit its image, and then runs programs from the node's file system.
 
 from collections.abc import Mapping
 
-_PROFILE = {
+_SECCOMP_FIELDS = {
     "localhostProfile": "For type Localhost: the path below seccomp/ in the agent's data directory.",
     "type": "RuntimeDefault (the default), Unconfined, or Localhost for a profile on the node.",
 }
@@ -55,7 +55,7 @@ SECURITY_DOCS: Mapping[str, Mapping[str, str]] = {
         "add": "Capabilities to add to the default ones. ALL adds all.",
         "drop": "Capabilities to drop. ALL drops every capability that is not listed in `add`.",
     },
-    "SeccompProfile": {"": "The seccomp profile, which filters system calls.", **_PROFILE},
+    "SeccompProfile": {"": "The seccomp profile, which filters system calls.", **_SECCOMP_FIELDS},
     "Sysctl": {
         "": "A kernel parameter.",
         "name": "The parameter's name, such as kernel.shm_rmid_forced.",

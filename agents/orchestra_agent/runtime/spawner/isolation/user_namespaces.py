@@ -1,10 +1,10 @@
 """The user namespace of a pod with `hostUsers: false`, whose root is an ordinary user of the node.
 
-It owns the pod's other namespaces, so the pod's capabilities apply there and nowhere else. A container's root
-file system is built by a process that is still root on the node, and that enters the user namespace only
-afterwards. The kernel then locks those mounts: the container can add its own, but cannot unmount these to see
-what is below them. "The spawner" is the parent process of all containers, and "the agent" is the node's
-daemon, like the kubelet.
+The user namespace owns the pod's other namespaces, so the pod's capabilities apply there and nowhere else. A
+container's root file system is built by a process that is still root on the node, and that enters the user
+namespace only afterwards. The kernel then locks those mounts: the container can add its own, but cannot
+unmount these to see what is below them. "The spawner" is the parent process of all containers, and "the
+agent" is the node's daemon, like the kubelet.
 
 Source: user_namespaces(7).
 """
@@ -101,7 +101,7 @@ class UserNamespace(Serializable):
         os.setgroups([])
         os.setresgid(0, 0, 0)
         os.setresuid(0, 0, 0)
-        # With the sysctl fs.suid_dumpable, the change of user has allowed tracing again.
+        # If the sysctl fs.suid_dumpable is 1, the change of user has set the "dumpable" flag again.
         syscalls.forbid_tracing()
 
     def enter(
@@ -133,10 +133,11 @@ class UserNamespace(Serializable):
 def fork_pid_1(fork: Callable[[], int], enter: Callable[[], None], run: Callable[[], None]) -> int:
     """Starts PID 1 of a new PID namespace that a user namespace owns, and returns its pid. Raises: OSError.
 
-    Only a process in the user namespace can create such a PID namespace. So `fork` creates a helper process,
-    which calls `enter` to join the user namespace, forks PID 1 and exits. The kernel then reparents PID 1 to
-    the spawner (PR_SET_CHILD_SUBREAPER). PID 1 waits for that before it calls `run`, which asks to be killed
-    when its parent dies (PR_SET_PDEATHSIG). Otherwise the helper's exit would kill it.
+    Only a process in the user namespace can create such a PID namespace. So this forks a helper process with
+    the callback `fork`. The helper joins the user namespace with the callback `enter`, forks PID 1 and exits.
+    The kernel then reparents PID 1 to the spawner (PR_SET_CHILD_SUBREAPER). PID 1 waits for that before it
+    calls `run`, which asks to be killed when its parent dies (PR_SET_PDEATHSIG). Otherwise the helper's exit
+    would kill it.
     """
     parent_socket, child_socket = socket.socketpair()
     with parent_socket, child_socket:
