@@ -53,10 +53,10 @@ def pod_network(
     """Returns the condition PodNetwork of a node that has a pod network.
 
     `rules_error` is why the node's nftables rules cannot be updated, and `firewall_problem` describes the
-    packets that the machine's firewall drops. Each is "" if there is no such problem. `faults` are those that
-    probes have found on the paths to other nodes. `send_only_nodes` are NotReady nodes from which this node
-    receives probes, but no answers to its own probes. They are listed in the condition's message, and do not
-    affect its status.
+    packets that the machine's firewall drops. Each is "" if there is no such problem. Each of the `faults`
+    names another node and a problem that probes have found on the path to it, such as packet loss.
+    `send_only_nodes` are NotReady nodes whose probes arrive here, but which do not answer this node's probes.
+    Unlike `faults`, they do not make the condition False.
 
     The message must not include the number of nodes, or every Node would need an update whenever one joins.
     """

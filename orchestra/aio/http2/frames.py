@@ -41,8 +41,8 @@ MAX_CONCURRENT_STREAMS: Final = 0x3
 INITIAL_WINDOW_SIZE: Final = 0x4
 MAX_FRAME_SIZE: Final = 0x5
 MAX_HEADER_LIST_SIZE: Final = 0x6
-# Orchestra's own setting, which other servers ignore (RFC 9113 §5.5). A client that may be too busy to answer
-# PING frames sends it, to ask the server to keep the connection open even if a PING goes unanswered.
+# Orchestra's own setting, which other servers ignore (RFC 9113 §5.5). With it, a client that may be too busy
+# to answer PING frames asks the server to keep the connection open even if a PING goes unanswered.
 MAY_STALL: Final = 0xF0C0
 
 # A frame header: the 24-bit length and the 8-bit type as one number, the flags, and the stream ID.

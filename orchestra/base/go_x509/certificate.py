@@ -17,7 +17,7 @@ from orchestra.base.records import dataclass
 _COMMON_NAME: Final = "2.5.4.3"
 _UTF8_STRING: Final = 0x0C
 _BMP_STRING: Final = 0x1E
-# The bytes that each other type of string may hold: NumericString, PrintableString, T61String, IA5String.
+# The allowed bytes by ASN.1 tag, for NumericString, PrintableString, T61String and IA5String.
 _ALPHABETS: Final = {
     0x12: re.compile(rb"[0-9 ]*"),
     0x13: re.compile(rb"[A-Za-z0-9'()+,./ :=?*&-]*"),
@@ -28,7 +28,7 @@ _ALPHABETS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """The parts of a certificate that the verifier needs."""
+    """The parts of a certificate that are needed to verify a certificate chain."""
 
     encoded: bytes
     # 1, 2 or 3.

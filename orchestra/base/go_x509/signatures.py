@@ -19,6 +19,7 @@ from orchestra.base.go_x509.der import CONSTRUCTED, DerReader, Malformed
 
 RSA_BITS_MIN: Final = 1024
 
+# Object identifiers (OIDs) of algorithms and curves.
 _RSA: Final = "1.2.840.113549.1.1.1"
 _RSA_PSS: Final = "1.2.840.113549.1.1.10"
 _MGF1: Final = "1.2.840.113549.1.1.8"
@@ -45,6 +46,7 @@ _PSS_HASHES: Final[dict[str, hashes.HashAlgorithm]] = {
     "2.16.840.1.101.3.4.2.2": hashes.SHA384(),
     "2.16.840.1.101.3.4.2.3": hashes.SHA512(),
 }
+# The signature algorithms that Go refuses, with their names in its error message.
 _INSECURE: Final = {
     "1.2.840.113549.1.1.4": "MD5-RSA",
     "1.2.840.113549.1.1.5": "SHA1-RSA",
@@ -73,7 +75,7 @@ def parse_public_key(fields: DerReader) -> PublicKey | None:
     Raises: Malformed.
     """
     algorithm = parse_algorithm(fields.enter())
-    # The key is a BIT STRING. As with Go's BitString.RightAlign, any padding becomes leading zeros.
+    # The key is a BIT STRING. If its length is no multiple of 8 bits, it is padded with leading zero bits.
     key = fields.read_aligned_bits()
     try:
         if algorithm.oid == _RSA:

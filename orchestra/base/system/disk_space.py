@@ -37,7 +37,7 @@ class DiskBudget:
     It allocates nothing: every call measures the file system again, and so sees what others have written. The
     methods raise OSError.
 
-    thresholds: the node's eviction thresholds as [bytes, inodes], or empty for the defaults.
+    thresholds: the node's eviction thresholds as absolute numbers, [bytes, inodes]. Empty for the defaults.
     """
 
     def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:

@@ -2,7 +2,9 @@
 
 It is either installed on the system, or bundled by Orchestra: `orchestra fleet` (the installer for remote
 hosts) copies one to each host, and `orchestra up` (a local cluster) downloads one. The node's agent, `up` and
-`orchestra doctor` (which checks a machine's setup) call `find_haproxy`. The agent runs HAProxy in a pod.
+`orchestra doctor` (which checks a machine's setup) call `find_haproxy`.
+
+The agent runs the program in a pod without an image. That pod sees the node's system folders, such as /usr.
 """
 
 import os
@@ -138,7 +140,7 @@ def _version_report(program: str) -> str:
 
 def _remedy(is_installed: bool) -> str:
     """Returns advice for the user. `is_installed` means that an HAProxy was found, but is unusable."""
-    # Only a host that `orchestra fleet` has set up has this link.
+    # Only a host that `orchestra fleet` has set up has this link, which points to the Orchestra release.
     if os.path.islink(f"{FLEET_FOLDER}/current"):
         return "run `orchestra fleet up` again, which brings one"
     if is_installed:

@@ -30,7 +30,7 @@ _IpAndPort = tuple[_Ip, int]
 
 
 class SocketOwner(NamedTuple):
-    """The user that created a socket, and its inode. A server's socket has inode 0 until accept(2)."""
+    """The user that created a socket, and its inode. The inode is 0 while the socket waits for accept(2)."""
 
     uid: int
     inode: int

@@ -49,7 +49,7 @@ class MastersCalls:
         )
 
     async def home_root(self, *, timeout: float | None = None) -> bytes:
-        """Returns, as PEM, the root certificate of the cluster's private CA for the HTTPS sites it serves.
+        """Returns, as PEM, the root certificate of the cluster's private CA for HTTPS sites.
 
         That CA signs certificates for host names that a public CA would refuse, such as those of a home
         network. The first call creates the CA, and later calls return the same certificate.

@@ -3,7 +3,7 @@
 A *session* is the long-lived gRPC stream from one node's agent to the leader (the master that runs the
 controllers). It begins with the agent's `Register` message, and ends when its `outbox`, the queue of messages
 for the agent, is closed. `hub.AgentHub` adds and removes sessions. An *instance* is a random id that an agent
-chooses each time that it starts.
+chooses each time that it starts. Its *data directory* is the folder in which it keeps its state.
 """
 
 from collections.abc import Iterator
@@ -90,7 +90,8 @@ class SessionTable:
         """Whether the registering agent's node name is in use by another agent that is certainly alive.
 
         That is so if the connected agent has sent a message since `reserve_name` first refused the
-        registering one. Without such a message, the open session may belong to an agent that has died.
+        registering one. Without such a message, the open session may belong to an agent that has died. An
+        agent that is told that it is displaced stops its pods.
         """
         state = self._liveness.state(register.name)
         holder = self._sessions.get(register.name)

@@ -3,9 +3,9 @@
 Insight is the gRPC service that diagnoses the cluster's health. Its clients are the web dashboard and the
 troubleshooting command `orchestra why`.
 
-The dashboard groups pods into "applications". An application is a top-level workload (a Deployment rather
-than its ReplicaSet, a CronJob rather than its Job), any other object that is a pod's controlling owner, or a
-pod without such an owner. The module does no I/O.
+The dashboard groups pods into "applications". A pod's application is normally its controlling owner, of any
+kind. But a ReplicaSet is replaced by its Deployment, and a Job by its CronJob. A pod without a controlling
+owner is its own application. The module does no I/O.
 """
 
 from collections.abc import Callable
@@ -59,7 +59,7 @@ class ObjectName(NamedTuple):
 
     @property
     def workload(self) -> Kind[WorkloadOrCronJob] | None:
-        """The kind if it is a built-in workload, and otherwise None."""
+        """The `Kind` of the named object if that is a built-in workload, and otherwise None."""
         return WORKLOAD_KINDS_BY_NAME.get((self.group, self.kind))
 
 

@@ -1,7 +1,7 @@
 """Types for code that treats the objects of several kinds alike.
 
-A union lets code use the fields that all of its kinds have. The two protocols are for code that handles any
-kind, and does not depend on what is in a spec or a status.
+A union lets code use the fields that all of its kinds have. `ObjectWithSpec` and `ObjectWithStatus` are for
+code that needs a spec or a status, but does not depend on its fields.
 
 Only type checkers see these definitions. At run time each name is `Any`, so that this module loads none of
 the generated protobuf modules.

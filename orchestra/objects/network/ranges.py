@@ -33,7 +33,7 @@ Span = tuple[Address, Address]
 
 # The name of the default ServiceCIDR, and of the API server's Service in the namespace `default`.
 KUBERNETES: Final = "kubernetes"
-# Annotations of the default ServiceCIDR. `ClusterRanges` describes the values of the first four.
+# Annotations of the default ServiceCIDR. They store the fields of `ClusterRanges`, except `services`.
 POD_CIDRS: Final = "orchestra.dev/pod-cidrs"
 POD_CIDR_LIMITS: Final = "orchestra.dev/pod-cidr-limits"
 DOMAIN: Final = "orchestra.dev/cluster-domain"
@@ -74,12 +74,12 @@ class ClusterRanges:
     domain: str = ""
     # The addresses for LoadBalancer Services, in the syntax of `parse_pool`.
     pool: str = ""
-    # The CIDRs within which the ranges in `pods` may grow. Orchestra doubles a pod range when it is full.
+    # Orchestra doubles a range in `pods` when it is full, as long as the result lies within these CIDRs.
     pod_limits: tuple[Network, ...] = ()
 
     @property
     def api_address(self) -> Address:
-        """The cluster IP of the Service `kubernetes`."""
+        """The cluster IP of the Service `kubernetes`, such as 10.96.0.1 for the range 10.96.0.0/12."""
         return self.services[0][1]
 
     def service_cidr(self) -> networking.ServiceCIDR:

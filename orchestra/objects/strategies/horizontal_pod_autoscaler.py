@@ -46,7 +46,6 @@ def cpu_target(percent: int) -> v2.MetricSpec:
 class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
     """The strategy for HorizontalPodAutoscalers, which are stored as autoscaling/v2."""
 
-    # The objects have no metadata.generation.
     has_generation = False
     columns = ("NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE")
     # The descriptions of the fields, for `orchestra explain` and OpenAPI.
@@ -97,7 +96,7 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
         ]
 
     def describe(self, out: "Description", obj: v2.HorizontalPodAutoscaler, related: Sequence[Any]) -> None:
-        """Writes the output of `orchestra describe`. It shows only `obj`, so `related` is unused."""
+        """Writes the output of `orchestra describe`. It shows no `related` objects, such as pods."""
         from orchestra.objects.printers.autoscalers import describe_autoscaler
 
         describe_autoscaler(out, obj)

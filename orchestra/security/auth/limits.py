@@ -20,10 +20,10 @@ BURST_SECONDS: Final = 2
 # A node agent (Orchestra's kubelet) may always make this many requests per second and open this many streams,
 # even if the configured limits are lower. It needs more than other callers, because it acts for all its pods.
 _NODE_LIMIT_MIN: Final = 4096
-# The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without it,
-# a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
+# The shared budget of a namespace's ServiceAccounts is this many times the limit of one caller. Without a
+# shared budget, a user with the role `edit` could avoid the limits by creating more ServiceAccounts.
 _NAMESPACE_FACTOR: Final = 4
-# Full token buckets are removed from `CallerUsage._refilled_at` only if it has more than this many entries.
+# While `CallerUsage` has at most this many token buckets, it does not remove the full ones.
 _SWEEP_SIZE_MIN: Final = 1024
 
 
@@ -68,8 +68,8 @@ def _add_counts(counts: dict[str, int], more: Mapping[str, int], sign: int = 1) 
 class CallerUsage:
     """Counts each caller's requests and streams, and enforces the limits.
 
-    The rate limit is the generic cell rate algorithm (GCRA), which behaves like a token bucket. The class
-    keeps at most about twice as many entries as there were callers in the last few seconds.
+    The rate limit is the generic cell rate algorithm (GCRA), which behaves like a token bucket. A missing
+    bucket counts as full, so the full ones are removed from time to time to save memory.
     """
 
     def __init__(self, limits: CallerLimits) -> None:

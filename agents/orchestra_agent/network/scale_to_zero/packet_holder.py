@@ -1,12 +1,12 @@
 """Holds the first packets of connections to Services that are scaled to zero, until there is an endpoint.
 
 A Service *sleeps* when its workload has been scaled to zero because it was idle: it had no connections for
-some time. This module is for nodes on which pods have their own IP addresses (a "pod network").
+some time. Packets are held only on nodes whose pods have their own IP addresses (a "pod network").
 
 While a Service sleeps, the node's nftables rules send the first packet of each connection to a netfilter
-queue, and the holder asks the control plane to *wake* the Service, that is, to scale it up. Once the rules
-forward to a pod and that pod listens, the packet traverses the rules again. So no connection passes through
-the node agent. If the agent dies, a held packet is lost and the client retransmits it.
+queue, and `PacketHolder` asks the control plane to *wake* the Service, that is, to scale it up. Once the
+rules forward to a pod and that pod listens, the packet traverses the rules again. So the node agent never
+proxies a connection. If the agent dies, a held packet is lost and the client retransmits it.
 
 `loader.py` creates the holder. `KernelServices` is the agent's object that writes the rules, and it calls
 `attach`, `release` and `detach`. Its `is_current` is true if it has written its nftables tables, and no other
@@ -39,8 +39,8 @@ log = get_logger("agent.sleepers")
 
 # After reading this many packets, the holder yields to the event loop.
 _PACKETS_PER_READ: Final = 256
-# The timeout for probing a pod. It is short, because a NetworkPolicy may drop the probe of a pod on another
-# node, and the held packets are then delayed by this much.
+# The timeout of a probe: a TCP connection that tests whether a pod listens. It is short, because a
+# NetworkPolicy may drop the probe of a pod on another node, which delays the held packets by this much.
 _CONNECT_S: Final = 0.05
 
 
@@ -71,13 +71,14 @@ class PacketHolder:
         self._timer: asyncio.TimerHandle | None = None
         # For each frontend, the task that waits until one of its endpoints listens.
         self._probes: dict[NatFrontend, asyncio.Task[None]] = {}
-        # Whether the kernel has refused to create the queue. The node then wakes every Service that sleeps.
+        # Whether the kernel has refused to create the queue. No connection could then wake a Service, so
+        # `_tick` wakes all that sleep.
         self._is_unsupported = False
         # The waker reports a Service's shortest idle time among all functions that are added like this.
         waker.add_source(self.idle_ms)
 
     async def attach(self, rules: Ruleset) -> None:
-        """Opens a new queue, and adds rules that send packets to it. Call it after writing the tables."""
+        """Opens a new queue, and adds rules that send packets to it. The nftables tables must exist."""
         self.detach()
         try:
             queue = await in_thread(open_queue, rules.layout)

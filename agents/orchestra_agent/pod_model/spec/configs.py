@@ -1,8 +1,8 @@
 """The node agent's cache of the ConfigMaps and Secrets that its pods refer to.
 
 The master (the control plane) pushes these objects over the agent's session, a long-lived stream. Each
-session begins with a list of all of them, followed by changes. The protobuf message `wire.Order` is like a
-watch event: it has one `object`, and says whether that was `removed`. This file calls it an "update".
+session begins with the full list for this node, followed by changes. The protobuf message `wire.Order` is
+like a watch event: it has one `object`, and says whether that was `removed`. This file calls it an "update".
 Environment variables, volumes and image pulls read the cache through a `ConfigLookup`.
 """
 
@@ -42,7 +42,7 @@ class ConfigCache:
     """
 
     def __init__(self) -> None:
-        # Whether a master has sent the full list, so that an object which is missing here does not exist.
+        # Whether a master has ever sent the full list. If so, an object that is missing here does not exist.
         self.complete = False
         self._objects: dict[ConfigKey, Config] = {}
         # The keys received so far in a session's initial list, or None if no list is arriving.

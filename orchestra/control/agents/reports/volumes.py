@@ -4,8 +4,8 @@ An agent is Orchestra's kubelet. It sends the reports in its session, a gRPC str
 (control plane server).
 
 The *holders* of a volume are the nodes that have its data, or a copy, on disk. `volumes.node_of` returns the
-one node on which pods use the volume. An agent reports that it has *provided* the volume (created its folder
-at the requested size), that it has erased it, or why it has failed.
+one node on which pods use the volume. A report has one of these fields: `provided`, the size (such as "1Gi")
+with which the agent has set up the volume's folder; `erased`; `failure`, an error message; or `held`.
 
 The agent also saves a copy of each PersistentVolume object on its disk, called its *record* of the volume.
 After the store (Orchestra's etcd) was restored from a backup, that record may be newer than the stored
@@ -36,8 +36,8 @@ from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacem
 log = get_logger("agents")
 
 _FAILURE_CHARS_MAX: Final = 1000
-# A report with a record is dropped if this many reports are already waiting. Other reports need no limit,
-# because they are accepted only for volumes that are in the store.
+# A report with a record is dropped if this many reports are already waiting. Other reports need no limit: at
+# most one waits for each volume, and that volume must be in the store.
 _RECORD_QUEUE_MAX: Final = 4096
 
 
@@ -96,7 +96,7 @@ class VolumeReportWriter:
         self._wake = asyncio.Event()
 
     def enqueue(self, report: agent.VolumeReport) -> None:
-        """Queues a report, replacing an older one for the same volume. A failure is recorded as an Event."""
+        """Queues a report, replacing an older one of the same volume. A `failure` also becomes an Event."""
         volume = self._volumes.get(namespace="", name=report.name)
         if report.HasField("held"):
             record = report.held
@@ -165,6 +165,7 @@ class VolumeReportWriter:
             # The restored store lacks the volume, so it is created again from the node's record.
             volume = await objects.create(restored)
         else:
+            # The volume must not be recreated, for example because a user has deleted it.
             return
         # The annotation FOUND tells the user what was recovered from the record, for example that the store
         # lacked this volume. If the write above has changed that message, also record it as an Event.

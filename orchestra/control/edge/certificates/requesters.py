@@ -150,7 +150,7 @@ class RequesterIndex:
         """
         for ref, since in self._objects_by_host.get(host, {}).items():
             yield since, ref.namespace
-        # `source` is the Ingress or route, as KIND/NAMESPACE/NAME. `listener` is the port that serves it:
+        # `source` is the Ingress or route, as KIND/NAMESPACE/NAME. `listener` says where the host is served:
         # NAMESPACE/GATEWAY/PORT for a port of a Gateway, or nodes/PORT for a port of the nodes.
         for listener, created, source in self._table.sources_of(host):
             is_gateway_route = listener.count("/") == 2 and "Route/" in source
@@ -170,8 +170,8 @@ class RequesterIndex:
         """Returns the namespace that owns a host, for a certificate request from `namespace`.
 
         An Ingress or a Gateway in `namespace` must name the host. The recorded owner keeps a host while it
-        names it. Otherwise the host goes to the namespace that has been issued a wildcard that covers it, or
-        else to the first namespace that named it.
+        names it. Otherwise the host goes to the recorded owner of the wildcard that covers it, or else to the
+        first namespace that named it.
         """
         if host.startswith("*."):
             return self._wildcard_owner(host, namespace, owners)
@@ -208,8 +208,9 @@ class RequesterIndex:
     ) -> RecordChanges:
         """Returns the changes that record new owners. In the result, None deletes a record.
 
-        If there is a new owner, it also deletes the records of the hosts that no Ingress or Gateway names.
-        `issued` has the hosts for which `namespace` gets a certificate.
+        `owner_by_host` has the result of `owner` for each host that `namespace` requests, and `issued` has
+        those for which it gets a certificate. If there is a new owner, the changes also delete the records of
+        the hosts that no Ingress or Gateway names.
         """
         wanted = {host: owner for host, owner in owner_by_host.items() if not host.startswith("*.")}
         if namespace != SYSTEM_NAMESPACE:

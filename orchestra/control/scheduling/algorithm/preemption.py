@@ -10,10 +10,11 @@ evicts the chosen pods. The command `orchestra why`, which explains why a pod is
 - The "cycle" runs the scheduler's filters on the view. Its `potential_nodes` are the nodes where evicting
   pods might help. `fits_beside_pods` runs the filters for capacity, affinity and spread on one node.
 - An "exclusion" says which `nodes` one affinity, anti-affinity or spread rule forbids for the pending pod.
-  Such a rule selects other pods, such as those with app=web. `counter.query` is that selector, and `counter`
-  counts those pods in each topology domain. `is_resolvable` is False if no eviction can satisfy the rule.
+  Such a rule selects other pods, such as those with app=web. `counter` counts them in each topology domain,
+  and `counter.query` is the selector. If the selector is invalid, `counter` is None. `is_resolvable` is False
+  if no eviction can satisfy the rule.
 - A "budget" is a PodDisruptionBudget.
-- `Steps` is a generator that yields wherever its work may be paused, and `finish` runs one to its end.
+- `Steps` is a generator that yields wherever its work may be paused. `finish` runs it and returns its result.
 """
 
 from collections import Counter
@@ -62,8 +63,8 @@ def make_occupant(
     pod: core.Pod, shape: PodShape, selecting: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
 ) -> Occupant:
     """Builds an Occupant. `selecting` are the budgets whose selectors match the pod."""
-    # Kubernetes may let an unhealthy pod (not running and ready, or being deleted) be evicted regardless of a
-    # budget. A budget that allows this is left out, so that the eviction is no violation of it.
+    # For an unhealthy pod (not running and ready, or being deleted), a budget counts only if it would make
+    # the Eviction API refuse to evict that pod.
     counting = [
         budget
         for budget in selecting
@@ -75,7 +76,7 @@ def make_occupant(
 def why_preemption_cannot_help(view: ClusterView, shape: PodShape, node: NodeView) -> list[str]:
     """Returns what a node would still lack without its lower-priority pods. Empty if preemption may help.
 
-    It is a cheap precheck that reads only shapes, and no Pod objects.
+    It is a cheap precheck that runs only the capacity filters.
     """
     lower = [each for each in view.pods_on(node.name).values() if each.priority < shape.priority]
     if not lower:

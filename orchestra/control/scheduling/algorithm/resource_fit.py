@@ -44,14 +44,14 @@ class NodeReasons:
     Gaining or losing a pod counts as a change of the node. One node may have several reasons.
     """
 
-    __slots__ = ("_evaluate", "_nodes", "_position", "_unevaluated", "_units", "_view")
+    __slots__ = ("_by_reason", "_evaluate", "_position", "_unevaluated", "_units", "_view")
 
     def __init__(self, view: ClusterView, evaluate: Callable[[NodeView], Iterable[str]], units: int) -> None:
         """`evaluate` returns the reasons of a node. `units` is its estimated microseconds per call."""
         self._view = view
         self._evaluate = evaluate
         self._units = units
-        self._nodes: dict[str, NodeSet] = {}
+        self._by_reason: dict[str, NodeSet] = {}
         # How far the view's `changes` have been read. None before the first use.
         self._position: int | None = None
         # The numbers of the nodes that still have to be evaluated. It is empty unless the work was paused.
@@ -64,27 +64,27 @@ class NodeReasons:
         changed = None if self._position is None else view.changes.changed_since(self._position)
         self._position = view.changes.position
         if changed is None:
-            self._nodes = {}
+            self._by_reason = {}
             self._unevaluated = set(range(len(node_index.by_number)))
         elif changed:
             kept = ~sum(1 << number for number in changed)
-            self._nodes = {why: nodes & kept for why, nodes in self._nodes.items()}
+            self._by_reason = {why: nodes & kept for why, nodes in self._by_reason.items()}
             self._unevaluated |= changed
         while self._unevaluated:
             # The entry of a deleted node is None.
             if (node := node_index.by_number[self._unevaluated.pop()]) is not None:
                 for why in self._evaluate(node):
-                    self._nodes[why] = self._nodes.get(why, 0) | node.bit
+                    self._by_reason[why] = self._by_reason.get(why, 0) | node.bit
                 node_index.work_budget.spend(self._units)
         # The set is empty already, but `pop` does not free its memory.
         self._unevaluated.clear()
-        return self._nodes
+        return self._by_reason
 
 
 class CapacityCache:
     """Remembers which nodes have no room for pods of one size.
 
-    Each placed pod changes a node's room, so nodes are not checked in advance, but only in `find_node`.
+    A node is checked only when `find_node` reaches it. Checks in advance would go stale as pods are placed.
     """
 
     __slots__ = ("_position", "_shape", "_shortages", "_view", "full")
@@ -108,8 +108,8 @@ class CapacityCache:
     def find_node(self, among: NodeSet, start: int = 0) -> NodeView | None:
         """Returns a node with room from `among`, or None.
 
-        `start` breaks the tie if several have room. The search goes down from the node number below `start`,
-        and wraps around: for 5 nodes and `start=2`, the order is 1, 0, 4, 3, 2.
+        It tries the node numbers in descending order from `start - 1`, wraps around, and returns the first
+        node with room. For 5 nodes and `start=2`, the order is 1, 0, 4, 3, 2.
         """
         if self.full:
             among &= ~self.full

@@ -36,6 +36,7 @@ class HostPlatform:
     @property
     def runs_local_bytecode(self) -> bool:
         """Whether the platform's Python can use .pyc files that this process compiles."""
+        # Under `python -O`, this process would compile the code without its assertions.
         return self.python == sys.version_info[:2] and not sys.flags.optimize
 
     def platform_tags(self) -> list[str]:

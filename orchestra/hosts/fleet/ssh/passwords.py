@@ -31,7 +31,7 @@ class SudoPasswords:
     async def next_for(self, host: str, refused: list[str]) -> str:
         """Returns the next password to try on a host that has refused the ones in `refused`.
 
-        It asks the user only if neither `_common` nor `_first` is a password that the host has yet to try.
+        It tries `_common`, then `_first`, and only then asks the user.
         """
         async with self._lock:
             # Try `_first` even if another host has refused it: that host may be the only one that differs.

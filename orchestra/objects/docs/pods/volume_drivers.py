@@ -207,6 +207,7 @@ _DRIVER_FIELD_DOCS = {
 
 DRIVER_DOCS: Mapping[str, Mapping[str, str]] = {
     "Volume": _DRIVER_FIELD_DOCS,
+    # A PersistentVolume has no field `gitRepo`.
     "PersistentVolumeSpec": {name: text for name, text in _DRIVER_FIELD_DOCS.items() if name != "gitRepo"},
     **{
         f"{prefix}VolumeSource": {"": description, **fields}

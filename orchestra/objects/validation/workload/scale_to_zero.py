@@ -112,7 +112,7 @@ def _keys_like_sleep_after(keys: Mapping[str, str]) -> list[str]:
     similar = []
     for key in keys:
         domain, _, name = key.lower().rpartition("/")
-        # Few keys have these prefixes, so difflib is rarely imported and its slow comparison rarely runs.
+        # This cheap test rules out most keys, which avoids importing difflib and running its slow comparison.
         if name.startswith("sl") and (not domain or domain.startswith("orch")):
             from difflib import SequenceMatcher
 

@@ -81,7 +81,7 @@ def _uses(pod: core.Pod, kind: Kind, name: str) -> bool:
 
 
 def write_refusal(node: str, request: Request[Any]) -> str:
-    """Returns why a node may not make a write, or "" if it may. `request.obj` is as the node has sent it."""
+    """Returns why a node may not make a write, or "" if it may."""
     kind = request.kind
     if kind is kinds.NODE:
         return _node_refusal(node, request)
@@ -111,10 +111,10 @@ def _name_of(request: Request) -> str:
 def _stores_metadata(request: Request) -> bool:
     """Whether a write can change the object's metadata.
 
-    In Kubernetes' REST API, even a status update stores the metadata that it is sent. In Orchestra's own gRPC
+    In Kubernetes' REST API, even a status update can change labels and annotations. In Orchestra's own gRPC
     API, a status update stores only the status.
     """
-    # For built-in kinds, only the REST API asks for strict validation.
+    # `strict` asks for exactly Kubernetes' behavior. For the kinds checked here, only REST requests set it.
     is_rest_request = request.write_options.strict
     return not request.subresource or is_rest_request
 
@@ -144,7 +144,8 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
             return f'node "{node}" is not allowed to set the following labels: {labels}'
         return f"is not allowed to modify labels: {labels}"
     if request.subresource:
-        # The checks below are needless: a status write cannot change the spec or the masters' annotations.
+        # The checks below are needless. A status write never stores the spec, and even over REST it ignores
+        # changes to annotations with _MASTERS_PREFIX (see `write_metadata` in `objects/generic/strict.py`).
         return ""
     # Kubernetes has neither of the next two rules. A node that chose its podCIDRs could attract the traffic
     # for other nodes' pods, and the masters trust the annotations with _MASTERS_PREFIX.

@@ -5,8 +5,8 @@ An *ordered* set, with the podManagementPolicy OrderedReady, starts and stops it
 *surplus* pod has an ordinal outside the desired range, after a scale-down. An *active* pod has not finished,
 and is not being deleted.
 
-An ordered set handles its pods by rising ordinal, and stops at the first ordinal without an available pod.
-The pods that it has therefore not handled yet are *waiting*; `_Ordinals.waiting` has the exact rule.
+An ordered set makes no progress beyond the lowest desired ordinal that has no available pod. The pods from
+that ordinal on, and the surplus pods, are then *waiting*. `_Ordinals.waiting` has the exact rule.
 
 An ordinal's pod always has the same name, so its replacement cannot be created while the old Pod object
 exists. That includes a terminating pod on an unreachable node.
@@ -60,7 +60,7 @@ class StatefulSetObserved:
 
     @property
     def update(self) -> apps.ControllerRevision:
-        """The revision of the set's template."""
+        """The revision that is being rolled out (status.updateRevision), which has the set's template."""
         return self.history[-1]
 
     @property
@@ -130,41 +130,41 @@ class _Ordinals:
         self._observed = observed
         self._is_ordered = spec.podManagementPolicy != "Parallel"
         # The range of ordinals that should have a pod.
-        self._wanted = ordinals_of(observed.owner)
+        self._desired = ordinals_of(observed.owner)
         self._available = {
             n for n, pod in pods.items() if is_active(pod) and is_available(pod, spec.minReadySeconds, now_ns)
         }
         # How many of the desired ordinals have no available pod.
-        self._unavailable_count = len(self._wanted) - sum(n in self._wanted for n in self._available)
-        self.surplus = sorted((n for n in pods if n not in self._wanted), reverse=True)
+        self._unavailable_count = len(self._desired) - sum(n in self._desired for n in self._available)
+        self.surplus = sorted((n for n in pods if n not in self._desired), reverse=True)
 
     def waiting(self) -> set[int]:
         """Returns the ordinals of the waiting pods. There are none unless the set is ordered.
 
         If a desired ordinal has no available pod, then the first such ordinal, all later ones and all surplus
-        pods are waiting. As an exception, a Pending pod at that first ordinal counts as handled.
+        pods are waiting. As an exception, a Pending pod at that first ordinal is not waiting.
         """
         if not self._is_ordered or not self._unavailable_count:
             return set()
-        first = next(n for n in self._wanted if n not in self._available)
-        handled = range(self._wanted.start, first)
+        first = next(n for n in self._desired if n not in self._available)
+        not_waiting = range(self._desired.start, first)
         if first in self.pods and self.pods[first].status.phase == "Pending":
-            handled = range(self._wanted.start, first + 1)
-        return {n for n in self.pods if n not in handled}
+            not_waiting = range(self._desired.start, first + 1)
+        return {n for n in self.pods if n not in not_waiting}
 
     def to_create(self) -> list[int]:
         """Returns the ordinals whose pods to create now, except those that the back-off delays."""
         if self._is_ordered:
-            first = islice((n for n in self._wanted if n not in self._available), 1)
+            first = islice((n for n in self._desired if n not in self._available), 1)
             missing = [n for n in first if n not in self.pods]
         else:
-            missing = list(islice((n for n in self._wanted if n not in self.pods), PODS_PER_RECONCILE_MAX))
+            missing = list(islice((n for n in self._desired if n not in self.pods), PODS_PER_RECONCILE_MAX))
         return missing[self._observed.held :]
 
     def to_scale_down(self) -> list[int]:
         """Returns the surplus ordinals to delete.
 
-        An ordered set deletes only its last pod, and only once all others are available.
+        An ordered set deletes only the highest one, and only once all its other pods are available.
         """
         due = self.surplus
         if self._is_ordered:
@@ -190,7 +190,7 @@ class _Ordinals:
         if abandoned := [n for n in outdated if revision_of(pods[n]) != current and not is_ready(pods[n])]:
             return abandoned
         max_unavailable = owner.spec.updateStrategy.rollingUpdate.maxUnavailable
-        limit = max(1, intstr.resolve(max_unavailable, len(self._wanted), round_up=False))
+        limit = max(1, intstr.resolve(max_unavailable, len(self._desired), round_up=False))
         # The replacements in progress: pods that are being created, or are terminating or starting.
         under_way = starting + len(pods.keys() - self._available - set(outdated))
         # How many more ready pods may be taken down.

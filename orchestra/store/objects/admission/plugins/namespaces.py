@@ -18,7 +18,7 @@ from orchestra.store.objects.authors import AUTHOR
 
 # These namespaces are created with the cluster, and cannot be deleted.
 PERMANENT_NAMESPACES = ("default", "kube-system")
-# A controller creates this namespace. It cannot be deleted either.
+# This namespace cannot be deleted either, but is created later, by `controllers/system_objects.py`.
 PUBLIC_NAMESPACE = "kube-public"
 
 
@@ -47,7 +47,7 @@ class NamespaceLifecycle(LookupPlugin):
 
 
 class PodSecurity(LookupPlugin[core.Pod]):
-    """Enforces the namespace's Pod Security level. Unless that is `privileged`, it annotates the pod with it.
+    """Enforces the namespace's Pod Security level, and stores any level but `privileged` in a pod annotation.
 
     An update is checked only if it adds a container, changes an image, or changes Orchestra's annotations for
     access to the node: DEVICES_ANNOTATION (its devices) and NODE_FILES (its file system).
@@ -62,7 +62,8 @@ class PodSecurity(LookupPlugin[core.Pod]):
         if request.old is not None and _security_relevant_parts(pod) == _security_relevant_parts(request.old):
             return
         is_mirror_pod = bool(mirrored_hash(pod))
-        # AUTHOR has the current writer. `is_exempt` marks Orchestra's own writes that bypass webhooks.
+        # AUTHOR has the identity that makes this write. It `is_exempt` for some of the control plane's own
+        # writes, such as that of the mirror pod of Orchestra's ingress proxy.
         if is_mirror_pod and AUTHOR.get().is_exempt:
             # A static pod runs whether or not its mirror pod is admitted. A rejection would only hide it from
             # users.
