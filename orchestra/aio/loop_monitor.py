@@ -44,7 +44,8 @@ _LULL_WORK_SECONDS: Final = 0.0005
 # speeds the timer up are recorded as a single long one.
 _BUSY_SHARE: Final = 0.05
 _IDLE_AFTER_SECONDS: Final = 0.5
-# A code location is logged again only after this time, or for an iteration twice as long as the logged one.
+# A code location (the innermost call of a stack) is logged again only after this time, or for an iteration
+# twice as long as the logged one.
 _LOG_AGAIN_SECONDS: Final = 60.0
 _LOGGED_LOCATIONS_MAX: Final = 100
 _FRAMES_MAX: Final = 14
@@ -81,8 +82,7 @@ class LoopMonitor:
         self.wall = Durations()
         self.processor = Durations()
         # The CPU time of all threads of the process in each iteration, capped at its wall time. Unlike
-        # `processor`, this shows a delay by another thread that holds the GIL. Despite its name, it plays no
-        # part in deciding whether the loop is busy or idle.
+        # `processor`, this shows a delay by another thread that holds the GIL. It is used only for metrics.
         self.busy = Durations()
         self._process_cpu_time = time.process_time()
         self._threshold = threshold_seconds or _configured_threshold()
@@ -146,6 +146,7 @@ class LoopMonitor:
         self._stack = ""
         self._timer = self._loop.call_later(delay, self._on_timer)
         self._is_idle = is_idle
+        # SIGPROF comes after this much CPU time: enough to make an idle loop busy, or an iteration long.
         signal.setitimer(
             signal.ITIMER_PROF, _BUSY_SHARE * _IDLE_INTERVAL_SECONDS if is_idle else self._threshold
         )

@@ -3,8 +3,8 @@
 The state machine does no I/O, so it requests a timer with the instruction `SetTimer`. The task that runs the
 pod (`worker.py`) passes that instruction here, and gets the event `TimerFired` back. `SetTimer` and
 `TimerFired` share three fields: `timer` is an enum for the purpose, such as a restart back-off or a grace
-period; `container` is a container's name; and `run` is a number that grows with each restart of it. The
-state machine ignores a timer from an earlier run.
+period; `container` is a container's name; and `run` is a number that grows each time that container restarts.
+The state machine ignores a timer from an earlier run.
 """
 
 import asyncio

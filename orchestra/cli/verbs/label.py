@@ -1,7 +1,7 @@
 """Implements `orchestra label` and `annotate`, which set and remove labels and annotations, like kubectl's.
 
 `orchestra set image` reuses the parser of `KEY=VALUE` arguments. `ChangePrinter` prints the result for each
-object, and knows the --dry-run mode: `is_client_dry_run` or `is_server_dry_run`.
+object. Its `is_client_dry_run` and `is_server_dry_run` stand for --dry-run=client and --dry-run=server.
 """
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -32,7 +32,7 @@ from orchestra.objects.kinds import ApiObject, kind_of
 
 @dataclass(frozen=True, slots=True)
 class KeyEdits:
-    """The changes that the arguments request: `a=b` sets a key, and `c-` removes it. No key is in both."""
+    """The requested changes: the argument `KEY=VALUE` sets a key, `KEY-` removes it. No key is in both."""
 
     set: Mapping[str, str]
     remove: tuple[str, ...]
@@ -123,7 +123,7 @@ def _make_handler(verb: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         for failure in found.failures:
             error_lines += format_error(failure)
         if error_lines:
-            # `Reported` makes the command fail with these messages. The successful updates are not undone.
+            # The CLI prints these already formatted lines, and fails. The successful updates are not undone.
             raise Reported(error_lines)
         return 0
 

@@ -6,7 +6,7 @@ wrong with an object. The states are:
     WELL      as desired
     BUSY      making progress, such as starting or rolling out
     BAD       needs attention
-    IDLE      intentionally inactive: completed, scaled to zero, or cordoned
+    IDLE      inactive, but not at fault: completed, suspended, scaled to zero, cordoned, or an unbound claim
     LEAVING   being deleted
     FAILED    a failed pod, which is kept for its logs
 """
@@ -34,13 +34,13 @@ from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL, 
 
 # A pod that is still not ready after this long is BAD, even if nothing has failed.
 READY_GRACE_NS: Final = 120 * NS_PER_SECOND
-# The same for a pod whose volume cannot be mounted. It is not 0, because the ConfigMap or Secret for the
-# volume may be created just after the pod.
+# A pod whose volume cannot be mounted is BAD after this shorter time. It is not 0, because the ConfigMap or
+# Secret for the volume may be created just after the pod.
 MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 # A container that keeps crashing is briefly ready. So a ready pod with several restarts is still BAD until
 # this time has passed since the last restart.
 STEADY_NS: Final = 60 * NS_PER_SECOND
-# The statuses that `get pods` shows for a pod that is not ready yet, but has no error.
+# The values of the STATUS column of `kubectl get pods` for a pod that is not ready yet, but has no error.
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
 _BAD_NODE_CONDITIONS: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
@@ -55,8 +55,8 @@ class Health(NamedTuple):
 
 
 def of_pod(pod: core.Pod, now_ns: int) -> Health:
-    """Evaluates a pod. The status is the one that `get pods` shows, unless that would hide a problem."""
-    # The values behind the columns of `get pods`. The last one is the time of the latest restart.
+    """Evaluates a pod. The status is that of `kubectl get pods`, unless that would hide a problem."""
+    # The values behind that command's columns. The last one is the time of the latest restart.
     status, _, restarts, restarted_ns = summary_of(pod)
     # Many pods have the same status, so let their results share one string.
     status = sys.intern(status)
@@ -97,24 +97,24 @@ def unready_since_ns(pod: core.Pod) -> int:
 
 
 def of_workload(
-    obj: WorkloadOrCronJob, pods: Mapping[int, int], child_jobs: Sequence[batch.Job] = ()
+    obj: WorkloadOrCronJob, pods_per_state: Mapping[int, int], child_jobs: Sequence[batch.Job] = ()
 ) -> Health:
-    """Evaluates a workload. `pods` counts its pods by state, and `child_jobs` are a CronJob's Jobs."""
+    """Evaluates a workload. `child_jobs` are a CronJob's Jobs."""
     kind = kind_of(obj)
     if obj.metadata.HasField("deletionTimestamp"):
         return Health(LEAVING, "Being deleted")
     if isinstance(obj, batch.Job):
-        return _of_job(obj, pods)
+        return _of_job(obj, pods_per_state)
     if isinstance(obj, batch.CronJob):
-        return _of_cron_job(obj, pods, child_jobs)
+        return _of_cron_job(obj, pods_per_state, child_jobs)
     # `wanted` is the desired number of pods, and `complete` says that the rollout has finished.
     progress = progress_of(obj)
-    ready = pods.get(WELL, 0)
+    ready = pods_per_state.get(WELL, 0)
     ready_text = f"{ready} of {progress.wanted} ready"
     if (
-        pods.get(BAD)
+        pods_per_state.get(BAD)
         or failure_message(obj)
-        or (pods.get(FAILED) and ready < progress.wanted and not pods.get(BUSY))
+        or (pods_per_state.get(FAILED) and ready < progress.wanted and not pods_per_state.get(BUSY))
     ):
         return Health(BAD, ready_text)
     if not progress.wanted and not ready and progress.complete:
@@ -155,15 +155,15 @@ def failure_message(obj: ObjectWithStatus) -> str:
     return ""
 
 
-def _of_job(job: batch.Job, pods: Mapping[int, int]) -> Health:
+def _of_job(job: batch.Job, pods_per_state: Mapping[int, int]) -> Health:
     if (end := jobs.finished_condition(job)) is not None:
         return Health(IDLE, "Complete") if end.type == jobs.COMPLETE else Health(BAD, f"Failed: {end.reason}")
     if job.spec.suspend:
         return Health(IDLE, "Suspended")
     done = f"{job.status.succeeded} of {job.spec.completions or 1} done"
-    if pods.get(BAD):
+    if pods_per_state.get(BAD):
         return Health(BAD, done)
-    return Health(WELL if pods.get(WELL) else BUSY, done)
+    return Health(WELL if pods_per_state.get(WELL) else BUSY, done)
 
 
 def last_finished_job(child_jobs: Sequence[batch.Job]) -> batch.Job | None:
@@ -172,8 +172,10 @@ def last_finished_job(child_jobs: Sequence[batch.Job]) -> batch.Job | None:
     return max(ended, key=lambda job: time_ns(job.metadata.creationTimestamp), default=None)
 
 
-def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], child_jobs: Sequence[batch.Job]) -> Health:
-    if pods.get(BAD):
+def _of_cron_job(
+    cron_job: batch.CronJob, pods_per_state: Mapping[int, int], child_jobs: Sequence[batch.Job]
+) -> Health:
+    if pods_per_state.get(BAD):
         return Health(BAD, "Its run is stuck")
     if cron_job.spec.suspend:
         return Health(IDLE, "Suspended")
@@ -187,11 +189,11 @@ def _of_cron_job(cron_job: batch.CronJob, pods: Mapping[int, int], child_jobs: S
     )
 
 
-def of_pods(pods: Mapping[int, int]) -> Health:
-    """Evaluates a group of pods, such as those that a custom resource owns. `pods` counts them by state."""
-    state = next((each for each in (BAD, BUSY, WELL, LEAVING) if pods.get(each)), IDLE)
-    running = sum(pods.get(each, 0) for each in (BAD, BUSY, WELL))
-    return Health(state, f"{pods.get(WELL, 0)} of {running} ready" if running else "No pod runs")
+def of_pods(pods_per_state: Mapping[int, int]) -> Health:
+    """Evaluates a group of pods, such as those that a custom resource owns."""
+    state = next((each for each in (BAD, BUSY, WELL, LEAVING) if pods_per_state.get(each)), IDLE)
+    running = sum(pods_per_state.get(each, 0) for each in (BAD, BUSY, WELL))
+    return Health(state, f"{pods_per_state.get(WELL, 0)} of {running} ready" if running else "No pod runs")
 
 
 def of_node(node: core.Node) -> Health:

@@ -13,7 +13,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 
 _NAMES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
-# The rest of a longer credentials file is ignored.
+# Only this many characters of a credentials file are read.
 _FILE_CHARS_MAX = 1 << 16
 
 

@@ -49,7 +49,7 @@ class MemoryStore(LocalStore):
 
 
 class _ImmediateLog:
-    """Replaces the Raft log: it applies commands immediately, and compacts as the Raft leader would."""
+    """Replaces the Raft log: it applies each command at once, then compacts the history if that is due."""
 
     def __init__(
         self, store: LocalStore, machine: KvStateMachine, clock: Clock, retention: Retention

@@ -57,8 +57,8 @@ class EventHistory:
     ) -> tuple[list[Event], int | None]:
         """Returns a key range's events from `revision` on, and the revision to continue at.
 
-        That revision is None if the end of the history was reached. The search stops after about `limit`
-        matching events (0: no limit) or after a long scan, but never in the middle of a revision.
+        That revision is None if the end of the history was reached. Unless `limit` is 0, the search stops
+        after about `limit` matching events or `_SCANS_MAX` batches, but never in the middle of a revision.
         """
         events = self._events
         revisions = self._revisions
@@ -98,8 +98,8 @@ class EventHistory:
     def revision_within(self, bytes_max: int, dropped_max: int | None = None) -> int:
         """Returns the oldest revision to compact to so that the remaining values fit into `bytes_max`.
 
-        `dropped_max` limits the work of one compaction: only that many of the oldest events are counted. If
-        dropping them is not enough, the result is the last one's revision + 1, and the values may not fit.
+        `dropped_max` limits the work of one compaction to about that many events. If dropping them is not
+        enough, the result is the revision after the last of them, and the values may not fit.
         """
         revision = self.revision_of(0)
         remaining_bytes = self.value_bytes

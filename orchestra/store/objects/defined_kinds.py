@@ -91,8 +91,8 @@ class DefinedKinds:
     async def admit(self, request: Request) -> None:
         """Makes the cached revision of the CRD a precondition of the write of a custom object.
 
-        A master that lags therefore never writes with an outdated schema, and no object outlives its CRD.
-        `request` is the write as admission sees it.
+        A master that lags therefore never writes an object with an outdated schema, or after its CRD is gone.
+        `request` describes the write to the admission plugins.
 
         Raises: NotFound if the kind no longer exists; Forbidden for a create while the CRD is being deleted;
         PreconditionsOutdated if the CRD has changed since the request was built. The write is then retried.
@@ -129,7 +129,7 @@ class DefinedKinds:
         return found.kind if found is not None and found.uid == definition.metadata.uid else None
 
     async def catch_up(self) -> None:
-        """Returns once the registry has every change that any master had acknowledged before the call.
+        """Returns once the registry has every CRD change that was committed before the call.
 
         Raises: Unavailable, DeadlineExceeded.
         """
@@ -192,7 +192,7 @@ class DefinedKinds:
         try:
             read = partial(_decode_definition, kv, before.definition)
             is_large = len(kv.value) > _LARGE_BYTES
-            # Computations with the same `queue_name` use a thread one at a time.
+            # Calls with the same `queue_name` run one after another, so large CRDs occupy only one thread.
             state = await compute_in_thread_if(is_large, read, queue_name="definitions")
         except (UnreadableObject, BadRequest) as error:
             log.warning("a CustomResourceDefinition cannot be used", why=error)

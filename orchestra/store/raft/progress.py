@@ -72,7 +72,8 @@ class OutgoingSnapshot:
         self.window: deque[SentChunk] = deque()
         # Ticks since the follower last acknowledged a new chunk, or since the window was last resent.
         self.ticks_without_progress = 0
-        # How often the window was resent since the last new acknowledgement. It lengthens the timeout.
+        # How often the window was resent since the last new acknowledgement, up to a limit. The leader waits
+        # for 1 + resends election timeouts before it resends the window again.
         self.resends = 0
 
 
@@ -112,13 +113,13 @@ class Progress:
         # The index of the last entry that the follower is known to have on disk: the paper's matchIndex.
         self.match = 0
         # The next three fields are copied from the follower's last heartbeat response.
-        # The index of the follower's last log entry while that is not yet on its disk, or else 0. If the
-        # follower restarts, it loses such entries.
+        # The index of the last entry that the follower has received, if it has not written that entry to disk
+        # yet, or else 0. If the follower restarts, it loses the unwritten entries.
         self.received = 0
         # Whether the follower's disk is full, or hangs.
         self.stalled = False
-        # Each Raft member is part of an API server. This is whether the follower's API server is still
-        # filling its caches. When the leader chooses a successor, it prefers followers that are not cold.
+        # Whether the API server that embeds the follower is still filling its caches. When the leader
+        # transfers its leadership, it prefers followers that are not cold.
         self.cold = False
         # The index of the next entry to send: the paper's nextIndex. In state REPLICATE it advances when
         # entries are sent, before they are acknowledged.

@@ -46,7 +46,8 @@ _PARSERS_OF_TYPES_WITH_NAMES: Final = {
         QTYPE.reverse[name]: getattr(dnslib, name)
         for name in ("NS", "CNAME", "SOA", "PTR", "MX", "SRV", "RP")
     },
-    # The types MD, MF, MB, MG and MR consist of one name, like CNAME. MINFO (14) consists of two, like RP.
+    # The data of MD (3), MF (4), MB (7), MG (8) and MR (9) is one name, as for CNAME. That of MINFO (14) is
+    # two names, as for RP.
     **dict.fromkeys((3, 4, 7, 8, 9), dnslib.CNAME),
     14: dnslib.RP,
 }
@@ -83,9 +84,9 @@ class Message(NamedTuple):
     """A decoded query or reply."""
 
     header: DNSHeader
-    # The question section as it was sent, with its class and its original upper and lower case.
+    # The question as it was sent, with its DNS class (such as IN) and its original upper and lower case.
     raw_question: dnslib.DNSQuestion
-    # The normalized form of that question.
+    # The same question with its name in lower case, and with the message's DO and CD flags.
     question: DnsQuestion
     answer: DnsAnswer
     # The OPT record, if the sender uses EDNS.

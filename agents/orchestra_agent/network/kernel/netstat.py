@@ -16,8 +16,8 @@ from pathlib import Path
 from orchestra.base.records import dataclass
 from orchestra_agent.runtime.spawner.linux.process_tags import program_of
 
-# The file in /proc/net, its protocol, and the value of the state column for a listening socket: TCP_LISTEN
-# for TCP, and TCP_CLOSE (not connected) for UDP.
+# For each table: its file name in /proc/net, its protocol, and the value of the state column for a listening
+# socket. That is TCP_LISTEN (0A) for TCP, and TCP_CLOSE (07, not connected) for UDP.
 _TABLES = (("tcp", "TCP", "0A"), ("tcp6", "TCP", "0A"), ("udp", "UDP", "07"), ("udp6", "UDP", "07"))
 
 

@@ -82,7 +82,7 @@ class KernelServices:
         # Called when another program may have changed any nftables table, not only this agent's.
         # `routing/firewall.py` then checks again whether the machine's firewall lets the pods' packets pass.
         self.on_foreign_change: Callable[[], None] = lambda: None
-        # None until a Service can scale to zero. `scale_to_zero/loader.py` then sets it.
+        # Holds the packets to Services that are scaled to zero. None until a Service can scale to zero.
         self.holder: ScaleToZeroHooks | None = None
 
         # The inputs of the rules, apart from the catalog. The layout is None without a pod network.
@@ -161,7 +161,7 @@ class KernelServices:
 
         The change takes effect at the next `sync`, which `run` starts soon if the caller does not.
         """
-        # The empty namespace distinguishes these owners from Services.
+        # An owner is a (namespace, name). The empty namespace distinguishes these owners from Services.
         owner = ("", name)
         if provider is not None:
             self._extra_frontends[owner] = provider
@@ -267,7 +267,7 @@ class KernelServices:
         """Deletes stale flows shortly after the DNS server's frontends have changed. Runs until cancelled.
 
         Deleting them requires a dump of the connection tracking table, which takes about 10 ms even if it is
-        empty. The agent sets these frontends while it starts, and the delay keeps the start fast.
+        empty. The agent sets these frontends at startup, and the delay keeps the dump from slowing that down.
         """
         while True:
             await self._dns_changed.wait()
@@ -308,7 +308,7 @@ class KernelServices:
                 self.holder.release()
         # This agent's own large transactions overflow the socket's buffer, which says nothing about others.
         is_own_loss = not notification and self._is_committing
-        # `is_foreign_change` is true for a table that no node agent owns, and for lost notifications.
+        # `is_foreign_change` is true if the table is not one of Orchestra's, and if notifications were lost.
         may_affect_other_tables = nftables.is_foreign_change(notification) and not is_own_loss
         if is_external or may_affect_other_tables:
             self.on_foreign_change()
@@ -370,7 +370,8 @@ class KernelServices:
         if rules is None:
             # The tables from before the agent's restart stay in use until the first sync.
             return not has_tables(layout)
-        # There is a table per IP version. Its chain `epoch` shows a flush even if notifications were lost.
+        # There is a table per IP version. The chain named `rules.epoch` is empty or missing after a flush, so
+        # this detects a flush even if notifications were lost.
         return self._was_modified_externally or not all(
             nftables.has_rules(version, layout.names.table, rules.epoch) for version in rules.versions
         )
@@ -381,5 +382,6 @@ def has_tables(layout: NetworkLayout) -> bool:
 
     Raises: OSError.
     """
-    # There is a table for each of the node's IP families. Each always has a chain named "look_up".
+    # There is a table for each of the node's IP families. Its chain "look_up", which finds a packet's
+    # frontend, has rules even without Services.
     return all(nftables.has_rules(each.version, layout.names.table, "look_up") for each in layout.families)

@@ -3,8 +3,10 @@
 This serves a volume mount's `subPath`, and `env[].valueFrom.fileKeyRef`, which reads a variable from a file.
 
 A container may put symlinks in its volume, and replace a directory by a symlink at any time. So a path is
-opened component by component, each relative to the file descriptor of its parent. Symlinks that stay in the
-volume are followed. Callers put the path in front of an error message such as "is not a file".
+opened component by component, each relative to the file descriptor of its parent. Only relative symlinks that
+stay in the volume are followed.
+
+A VolumeFailure's message has no subject, as in "is not a file". The caller puts the path in front of it.
 """
 
 import contextlib
@@ -34,6 +36,7 @@ def read_subpath(root: str, path: str, bytes_max: int) -> bytes:
         # open() on a named pipe would block.
         if not stat.S_ISREG(os.fstat(fd).st_mode):
             raise VolumeFailure("is not a file")
+        # An O_PATH descriptor cannot be read. This reopens the same file, without resolving its path again.
         with open(f"/proc/self/fd/{fd}", "rb") as file:
             data = file.read(bytes_max + 1)
     finally:

@@ -31,8 +31,8 @@ CONCURRENT_WRITES = 16
 class OwnWrites(Generic[K]):
     """Writes objects for one controller, and remembers each write's revision under the key being reconciled.
 
-    `wait_until_cached` waits until the caches have reached these revisions. A reconcile that begins with that
-    call never creates or deletes an object twice. Kubernetes has ControllerExpectations for this purpose.
+    A reconcile that begins with `wait_until_cached` sees what earlier reconciles of its key have created and
+    deleted, and so does not repeat that. Kubernetes has ControllerExpectations for this purpose.
 
     Updates and deletions check the uid, so they fail if the object was deleted and created again.
     """
@@ -172,7 +172,7 @@ async def mark_job_pod_disrupted(objects: ObjectStore, pod: core.Pod, reason: st
     """
 
     def change(live: core.Pod) -> bool:
-        # The pod has succeeded or failed, or is terminating with a grace period of 0.
+        # Skip a pod that has succeeded or failed, or is terminating with a grace period of 0.
         if has_ended(live):
             return False
         mark_disrupted(live, reason, message, objects.clock.wall_ns())

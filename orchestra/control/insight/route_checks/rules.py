@@ -47,7 +47,7 @@ class RouteRule(NamedTuple):
     hosts: tuple[str, ...]
     path: str
     path_type: PathType
-    # Empty if the proxy answers by itself, as with a redirect.
+    # Empty if the rule forwards to no Service, for example because it redirects.
     backends: tuple[RuleBackend, ...]
     # Whether it also has conditions on the method, headers or query parameters.
     is_conditional: bool = False
@@ -64,7 +64,7 @@ class RouteRule(NamedTuple):
 
 
 def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
-    """Returns an Ingress's rules, up to PATHS_MAX. The ingress controller refuses an Ingress with more."""
+    """Returns at most PATHS_MAX rules of an Ingress. The ingress controller refuses one with more paths."""
     # The annotations can make the Ingress redirect all requests, or turn its paths into regular expressions.
     settings = parse_ingress_settings(ingress.metadata.annotations)
 
@@ -146,18 +146,18 @@ def parse_url(text: str) -> QueriedUrl:
     return QueriedUrl(host, unquote(parts.path))
 
 
-def host_rank(name: str, host: str, *, one_label: bool) -> int | None:
+def host_rank(rule_host: str, url_host: str, *, one_label: bool) -> int | None:
     """Returns how specifically a rule's host name matches a host (higher is better), or None if it does not.
 
     With `one_label`, a wildcard stands for exactly one label, as in an Ingress.
     """
-    if name == host:
+    if rule_host == url_host:
         # This is greater than the length of any wildcard.
         return _URL_CHARS_MAX
-    if name and one_label and name != f"*.{host.partition('.')[2]}":
+    if rule_host and one_label and rule_host != f"*.{url_host.partition('.')[2]}":
         return None
-    # `covers` is true if `name` is "" (all hosts), or a wildcard such as *.example.com that matches `host`.
-    return len(name) if covers(name, host) else None
+    # `covers` is true if `rule_host` is "" (all hosts), or a matching wildcard such as *.example.com.
+    return len(rule_host) if covers(rule_host, url_host) else None
 
 
 class RuleMatch(NamedTuple):

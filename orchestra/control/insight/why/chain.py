@@ -142,8 +142,8 @@ class CauseChain:
     async def _evaluate_pods(self, pods: Iterable[core.Pod]) -> PodsWithHealth:
         evaluated = []
         for pod in pods:
-            # Let other tasks run now and then, so that many pods do not block the event loop. `for_response`
-            # charges the time to the budget that each event loop iteration has for building API responses.
+            # Let other tasks run now and then, so that many pods do not block the event loop. With
+            # `for_response`, this shares a time limit per event loop iteration with other long API responses.
             await yield_if_due(for_response=True)
             evaluated.append((pod, health.of_pod(pod, self._now_ns)))
         return evaluated
@@ -174,6 +174,7 @@ class CauseChain:
         if child_kind is None:
             await self._explain_pods(pods[obj.metadata.uid], depth + 1)
             return
+        # The child that is explained first, even if none of its pods is BAD.
         newest = (
             current_replica_set(obj, direct_owners)
             if isinstance(obj, apps.Deployment)
@@ -212,7 +213,8 @@ class CauseChain:
         events = await self._events(pod)
         if not pod.spec.nodeName:
             await self._explain_unscheduled(pod, step, events)
-        # The control plane marks a pod by setting its Ready condition to False when its node stops answering.
+        # The node may be the cause if the pod is terminating, or if the control plane has set the pod to
+        # not ready because the node has stopped answering.
         elif is_marked_node_lost(pod) or step.state == pb.LEAVING:
             node = await self._find_if_visible(kinds.NODE, "", pod.spec.nodeName)
             if node is not None and health.of_node(node).state == pb.BAD:
@@ -258,7 +260,7 @@ class CauseChain:
     async def _explain_claim(self, claim: storage.PersistentVolumeClaim, depth: int) -> None:
         volume = self._volume_of(claim)
         state, status, _ = health.of_claim(claim, volume)
-        # A claim is IDLE while it is not bound to a volume.
+        # A claim is IDLE while it is not bound to a volume. With warning Events, it is shown as BAD.
         if state == pb.IDLE:
             events = await self._events(claim)
             text = "It has no volume yet."

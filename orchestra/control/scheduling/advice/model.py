@@ -32,7 +32,7 @@ _BEFORE_ALL_DELETIONS_NS = 0
 
 
 class SimulatedStorage(Protocol):
-    """The claims and volumes of the simulated cluster. `orchestra.control.why` implements it.
+    """The claims and volumes of the simulated cluster. `control/why/storage.py` has the implementation.
 
     The methods that return a context manager make a change, and undo it on exit.
     """
@@ -110,7 +110,7 @@ class SimulatedCluster:
             self.view.set_node(node)
         for pod in snapshot.pods:
             if pod.status.phase not in FINISHED:
-                # As in the scheduler, a pod that has preempted others is reserved on its nominated node.
+                # As in the scheduler, a pod that has preempted others already counts on its nominated node.
                 self._put(pod.metadata.uid, pod, pod.spec.nodeName or pod.status.nominatedNodeName)
 
     @contextmanager
@@ -161,7 +161,7 @@ class SimulatedCluster:
         return next(filter(None, found), "")
 
     def set_pod(self, uid: str, pod: core.Pod | None, node: str = "") -> None:
-        """Adds, changes or moves a pod. Without `node` it is on no node. None as `pod` removes it."""
+        """Adds, changes or moves a pod, or removes it if `pod` is None. With `node` "", it is pending."""
         old = self.pods.get(uid)
         self._undo.callback(self._put, uid, old, self.view.node_of(uid) or "")
         self._undo.callback(partial(setattr, self, "_quota_usage", self._quota_usage))

@@ -5,7 +5,7 @@ informers, and plugins read it. Other components that simulate scheduling, such 
 their own.
 
 A pod is represented by its "shape" (PodShape): the fields that affect scheduling. A pod is "placed" if it is
-bound to a node or assumed on one. An "owner" is the uid of a pod's controller.
+bound to a node, or has been given a node and awaits its binding. An "owner" is the uid of a pod's controller.
 
 A `NodeView` is the state of one node. `NumberedNodes` gives each node a `number`, so that a set of nodes can
 be stored as a bitmask; a node's `bit` is `1 << number`. `toggle_nodes(masks, key, bit)` adds the node to the
@@ -41,8 +41,8 @@ class ClusterView:
         self.nodes_by_free_percent: NodesByValue = {}
         # Logs a node whenever it is added or updated, or gains or loses a pod.
         self.changes = ChangeLog()
-        # Logs only "openings": changes after which a node may accept a pod that it has rejected. That is
-        # every change except a new pod on the node.
+        # Logs only "openings": changes after which a node may accept a pod that it has rejected. It is the
+        # same as `changes`, except that it does not log a node for gaining a pod.
         self.openings = ChangeLog()
         # Increases with every change that may affect the result of a filter.
         self.version = 0
@@ -77,7 +77,7 @@ class ClusterView:
             self.topology.domains_changed()
         elif view.taints != taints:
             # A "partial counter" caches the pod counts for a subset of the nodes, such as those whose taints
-            # a pod tolerates. New taints may change that subset, and the old counter would stay unused.
+            # a pod tolerates. New taints may change that subset, so stop maintaining the old counters.
             self.topology.drop_partial_counters()
         for shape in moving:
             self.count(view, shape, sign=1)

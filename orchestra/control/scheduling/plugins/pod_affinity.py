@@ -12,9 +12,9 @@ is negative for anti-affinity, and is 1 or -1 if the term is required.
 `occupied` is the set of nodes whose domain has any. `PodQuery(scopes)` matches the pods that every one of the
 scopes selects, and `PodQuery(term=...)` the pods that declare that term themselves.
 
-An `Exclusion` has the nodes that one term (its `rule`) forbids, and the reason for the FailedScheduling
-message. It is resolvable if evicting pods may remove it, and its `counter` tells preemption which pods those
-are. A `NodesByValue` maps a number, such as a score, to the set of nodes that have it.
+An `Exclusion` has the nodes that one term forbids, the reason for the FailedScheduling message, and the term
+itself as `rule`. It is resolvable if evicting pods may remove it, and its `counter` tells preemption which
+pods those are. A `NodesByValue` maps a number, such as a score, to the set of nodes that have it.
 """
 
 from collections.abc import Iterator
@@ -84,8 +84,8 @@ class InterPodAffinity:
             gains = [(count * term.weight, nodes) for count, nodes in by_count.items()]
             # Each (amount, nodes) raises the sums of those nodes by that amount.
             sums = add_to_values(sums, gains)
-        # Unlike in kube-scheduler, the candidates may include nodes that lack the resources for the pod.
-        # `value_range` skips those, and returns the lowest and the highest sum among the others.
+        # Unlike in kube-scheduler, resources are checked lazily, so some candidates may lack room for the
+        # pod. `value_range` skips those, and returns the lowest and the highest sum among the others.
         low, high = candidates.value_range(sums) if len(sums) > 1 else (0, 0)
         return map_values(sums, lambda total: MAX_SCORE * (total - low) // (high - low)) if high > low else {}
 

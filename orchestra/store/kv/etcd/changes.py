@@ -2,8 +2,8 @@
 
 Orchestra can keep its objects in etcd instead of its embedded store. `watch.py` then gets the events for all
 watches from such streams. An `EtcdConnection` uses one etcd member (`EtcdEndpoint`) at a time, and its method
-`failed` makes it switch to the next. An endpoint has gRPC clients for etcd's services `auth` and `watch`, and
-a `login` object, which obtains and caches the etcd auth token.
+`failed` makes it switch to the next. An endpoint has gRPC clients for etcd's services `auth` and `watch`. The
+connection and all its endpoints share one `login` object, which obtains and caches the etcd auth token.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ class ChangeStream:
         self._connection = connection
         self._next = start_revision
         self._on_header = on_header
-        # The open gRPC call, if any, and the member of the latest call.
+        # The open gRPC call, if any, and the etcd member to which the latest call went.
         self._call: Call | None = None
         self._endpoint: EtcdEndpoint | None = None
         # The events received so far of a revision that etcd has split over several responses.
@@ -105,7 +105,7 @@ class ChangeStream:
         endpoint = self._endpoint = await self._connection.reachable_endpoint()
         self._incomplete = []
         await endpoint.login.ensure_logged_in(endpoint.auth, OPEN_SECONDS)
-        # The stub is typed for grpcio, but at run time it returns Orchestra's own `Call`. Hence the `Any`.
+        # `Any`, because this method is annotated with grpcio's types but returns Orchestra's own `Call`.
         watch: Any = endpoint.watch.Watch
         # This metadata has the token, and makes the call fail if the member has no Raft leader.
         call: Call = watch(metadata=endpoint.login.metadata_requiring_leader)

@@ -21,8 +21,8 @@ LinkCallback = Callable[[int], None]
 class PeerTransport(Protocol):
     """One member's links to its peers. Messages may be lost, duplicated and reordered, but not corrupted.
 
-    The queue for each peer holds a limited number of messages and of bytes. Further messages are dropped, and
-    their senders retry.
+    The queue for each peer holds a limited number of messages and of bytes. Further messages are dropped
+    silently, so code that needs a message to arrive has to resend it.
     """
 
     def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
@@ -47,7 +47,7 @@ class PeerTransport(Protocol):
 
 
 class NoTransport:
-    """The transport for the only member of a cluster, which has no peers."""
+    """The transport for a Raft group with a single member."""
 
     def start(self, receive: ReceiveCallback, lost: LinkCallback, restored: LinkCallback) -> None:
         """Does nothing."""

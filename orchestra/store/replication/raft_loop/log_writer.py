@@ -2,10 +2,10 @@
 
 The Raft loop (`driver.py`) calls `LogWriter.write` with each `Ready`, the batch of work from the Raft
 algorithm (the "core"). The write goes to the "journal", which is Raft's log on disk, on an I/O thread. The
-timings are used for metrics and health reports, and so that a leader whose disk hangs can hand over its role.
+timings are used for metrics and health reports, and so that a leader whose disk hangs can give up leadership.
 
-A "member" is a master (a control plane server) in the Raft group. A "proposal" is a write that a client has
-sent to this member, and that the member has not applied yet.
+A "member" is a master (a control plane server) in the Raft group. A "proposal" is a change to the store that
+a client has requested from this member, and that the member has not applied yet.
 """
 
 import asyncio
@@ -166,7 +166,7 @@ class LogWriter:
                 await self._append(ready)
             except DiskFull as error:
                 core = self._core
-                # New writes are refused only if the other members cannot commit them without this disk.
+                # Proposals are refused only if the other members cannot commit them without this disk.
                 is_disk_needed = core.is_only_member or (
                     core.role is RaftRole.LEADER and not core.has_quorum_without_self
                 )
@@ -181,6 +181,7 @@ class LogWriter:
                     # This fails the queued proposals, and all new ones, with NoSpace.
                     self._proposals.set_disk_full(reason=self.disk_full_message)
                 else:
+                    # Proposals are accepted, even if an earlier attempt has refused them.
                     self._proposals.set_disk_full(reason=None)
                 self._set_blocked(error)
                 try:

@@ -33,9 +33,8 @@ def plan(
 
 
 def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[rbac.Role]:
-    """Returns the Roles to write in kube-system, given the Roles that exist there."""
+    """Returns the default Roles of kube-system that need to be written, given the Roles that exist there."""
     stored = {role.metadata.name: role for role in roles}
-    # `system_roles` returns the default Roles of kube-system.
     wanted = _with_defaults(stored, system_roles(), field="rules")
     return [role for name, role in wanted.items() if role != stored.get(name)]
 
