@@ -112,12 +112,12 @@ class FlagSources:
     def read(self) -> MergedFlags:
         """Reads the file, and merges the sources. Blocks. Raises: UsageError."""
         from_file = _validated_entries(self.flags, _read_file(self.path)) if self.path else {}
-        # ORCHESTRA_JOIN overrides the file. The caller reads that variable only if no flag has a join string,
-        # so drop the file's join string.
+        # ORCHESTRA_JOIN must override the file. But the commands use that variable only as a fallback, when
+        # the merged flags have no join string. So drop the file's join string.
         values = _without_join(from_file) if self._has_join_variable else from_file
         for higher in (self._variables, self._command_line):
-            # For example, a join string in --token on the command line overrides one under `join` in the
-            # file.
+            # A join string replaces one from a lower source even if that is in the other flag: --token on the
+            # command line overrides `join` in the file.
             has_join_string = _without_join(higher) != higher
             if has_join_string:
                 values = _without_join(values)
@@ -241,7 +241,7 @@ def _text(written: object) -> str:
         return str(written).lower()
     text = "" if written is None else str(written).strip()
     if not text.isprintable():
-        # Pasted text may have a no-break space or the like. Characters up to U+009F get the second message.
+        # Pasted text may have a no-break space or the like. Characters up to U+009F are control characters.
         if invisible := next((each for each in text if each > "\x9f" and not each.isprintable()), ""):
             raise ValueError(f"has the space or invisible character U+{ord(invisible):04X}: type it again")
         raise ValueError("must be one line, without control characters")

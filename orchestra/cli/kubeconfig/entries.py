@@ -70,6 +70,7 @@ _INSTALL_HINT: Final = (
 )
 # client-go prints `installHint` only for a command that it cannot find on PATH, and never for an absolute
 # path. So this script checks that Python ($0) and the profile ($4) exist, and otherwise prints the hint.
+# Its arguments are the `command` in `_plugin_user`.
 _START_PLUGIN: Final = (
     f"""if [ -x "$0" ] && [ -e "$4" ]; then exec "$0" "$@"; fi; echo '{_INSTALL_HINT}' >&2; exit 127"""
 )
@@ -104,12 +105,12 @@ async def build_entries(
 ) -> BuiltEntries:
     """Builds the entries that are called `name`. It also saves a profile for a forwarder or an owner's token.
 
-    `masters` are the addresses of the masters to use. `origin` is stored with the entries, so that
-    `renewal.py` can build them again. Its fields are:
+    `masters` are the addresses of the masters to use. `origin` records how the entries were requested, and is
+    stored with them so that `renewal.py` can build them again:
 
-    - `direct`: the flag --direct, which makes the first master the server;
-    - `masters`: the addresses that the user has given with --master, if any;
-    - `local_master`: a master on this machine from which `renewal.py` can get new credentials, or "".
+    - `origin.direct`: the flag --direct, which makes the first master the server;
+    - `origin.masters`: the addresses that the user has given with --master, if any;
+    - `origin.local_master`: a master on this machine from which `renewal.py` can get new credentials, or "".
 
     Raises: OrchestraError.
     """
@@ -154,7 +155,8 @@ async def build_entries(
         entries = Entries(name, cluster, _static_user(profile) if authorities else {}, origin=origin)
         return BuiltEntries(entries, shown_user, [_static_note(server, server == cluster_address)])
 
-    # The profile's file name is a checksum of this list. False is in it only to keep existing names valid.
+    # The profile's file name is a checksum of this list. False has no meaning, but removing it would change
+    # the checksum, so existing profiles would no longer be found.
     path, checksum = _profile_path([name, user, sorted(masters), False])
     profile = _with_forwarder(profile, path, checksum, is_open=is_open)
     save_profile(path, profile)
@@ -207,7 +209,7 @@ async def _probe_address(address: str, authorities: bytes) -> str:
 
 
 async def _owners_token(client: "Client", user: str, warn: Callable[[str], None]) -> str:
-    """Returns the saved token of the owner's admin user. If it is lost, replaces the user with a new one."""
+    """Returns the saved token of the owner's admin user. If no profile has it, creates the user again."""
     ids = {
         each.id
         for each in await client.list_credentials()

@@ -4,13 +4,15 @@
 installer for remote hosts, runs it on each host over SSH. `facts.py` parses the output, and explains each
 fact. The script needs neither Python nor root, changes nothing, and omits the facts that it cannot read.
 
-The fact `elf` is the start of the ELF header of /bin/sh, which shows the architecture of the user space. The
-fact `written` is the modification time of /etc/passwd. That time is in the past, so if the fact `clock` is
-earlier than it, the machine's clock is wrong. The facts `address` are the candidates for the machine's main
-IP address, the best first. The facts `own` serve to recognize any of its other addresses.
+Some keys are not obvious:
 
-The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The others are the
-folders whose file systems are to be measured.
+- `elf` is the start of the ELF header of /bin/sh, which shows the architecture of the user space.
+- `written` is the modification time of /etc/passwd. If `clock` is earlier, the machine's clock is wrong.
+- `address` lists the candidates for the machine's main IP address, the best first.
+- `own` lists all its addresses of global scope, so that it can be recognized by any of them.
+
+The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The other arguments
+are the folders whose file systems are to be measured.
 """
 
 FACTS_SCRIPT = r"""

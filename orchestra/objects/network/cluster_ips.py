@@ -27,7 +27,7 @@ def addresses_of(service: core.Service | None) -> list[str]:
     """Returns the Service's cluster IPs in canonical form, which is the name of their IPAddress objects.
 
     Services that an old release (0.3.0) has stored may have unvalidated clusterIPs. So this skips invalid
-    addresses, and keeps only the first address of each IP family. HEADLESS is the clusterIP "None".
+    addresses, and keeps only the first address of each IP family.
     """
     if service is None or service.spec.type == "ExternalName" or service.spec.clusterIP == HEADLESS:
         return []

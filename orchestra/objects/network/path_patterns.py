@@ -65,7 +65,10 @@ def literal_prefix(pattern: str) -> str:
 
 
 def printable_prefix(path: str) -> str:
-    """Returns a literal path up to its first control character, as the prefix for widening its rule."""
+    """Returns a path up to its first unprintable character.
+
+    This is the prefix for widening an invalid rule whose path is plain text, and not a pattern.
+    """
     prefix = path[:PREFIX_CHARS_MAX]
     return next((prefix[:index] for index, each in enumerate(prefix) if not each.isprintable()), prefix)
 
@@ -92,7 +95,7 @@ def serving_order(rules: Sequence[RuleOutline]) -> list[int]:
 
     `rules` must be sorted by precedence.
 
-    A widened rule moves behind the valid rules of other namespaces that it would hide entirely, so that a
+    A widened rule is placed after the valid rules of other namespaces that it would hide entirely, so that a
     mistake such as `/(` does not take down another namespace's `/`. All other rules keep their order.
     """
     namespaces = [each.source.partition("/")[2].partition("/")[0] for each in rules]
@@ -101,7 +104,7 @@ def serving_order(rules: Sequence[RuleOutline]) -> list[int]:
     # widened rule with this start would hide:
     #   1. the last such rule;
     #   2. the last such rule that is in another namespace than 1.
-    # The widened rule has to move behind 1, or behind 2 if 1 is in its own namespace.
+    # The widened rule has to come after 1, or after 2 if 1 is in its own namespace.
     hidden: dict[str, list[int]] = {starts[index]: [] for index, each in enumerate(rules) if each.is_widened}
     for index in reversed(range(len(rules))):
         if rules[index].is_widened:
@@ -115,7 +118,7 @@ def serving_order(rules: Sequence[RuleOutline]) -> list[int]:
                 last.append(index)
 
     def position(index: int) -> tuple[int, bool]:
-        """Returns the sort key. With True, a rule sorts just behind the valid rule at the same index."""
+        """Returns the sort key. With True, a rule sorts just after the valid rule at the same index."""
         if not rules[index].is_widened:
             return index, False
         foreign = (each for each in hidden[starts[index]] if namespaces[each] != namespaces[index])

@@ -15,8 +15,8 @@ from orchestra.pb import core
 
 # The size limit of one ClusterTrustBundle's PEM text, and of all certificates that one projection matches.
 BUNDLE_BYTES_MAX: Final = 1 << 20
-# The keys in a synthetic ConfigMap's data, for the PEM text and for an error message. It has neither if no
-# bundle matches.
+# The keys in a synthetic ConfigMap's data. It has either the PEM text, or an error message if the projection
+# is invalid or matches too many certificates. It has neither key if no bundle matches.
 CERTIFICATES: Final = "certificates"
 PROBLEM: Final = "problem"
 _CERTIFICATE_BLOCK: Final = r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFICATE-----"

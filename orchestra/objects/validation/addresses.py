@@ -50,7 +50,7 @@ def is_plain_ipv4_endpoint(text: str) -> bool:
 
 
 def endpoint_problem(text: str) -> str | None:
-    """Checks that a valid address is one at which other machines can reach an endpoint."""
+    """Checks that a valid address can be a Service's endpoint: other machines must be able to reach it."""
     if not text.lower().startswith(_SPECIAL_PREFIXES):
         return None
     address = ip_address(text)

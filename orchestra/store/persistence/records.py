@@ -44,8 +44,9 @@ RECORD_OVERHEAD_BYTES = HEAD_BYTES + len(_END_MARK)
 FORMAT = 2
 # The unit that a disk writes atomically. After a crash, any sector of an unsynced write may be all zeros.
 SECTOR_BYTES = 512
-# The shortest run of zeros that counts as an unwritten sector. Shorter runs may be real data.
-_TORN_BYTES = 4
+# A record may begin shortly before the end of a sector. Zeros from there to the sector's end show that the
+# sector was not written only if there are at least this many. Fewer zeros may be real data.
+_UNWRITTEN_ZEROS_MIN = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +190,7 @@ class RecordReader:
         """
         while offset < end:
             piece = self._data[offset : offset - offset % SECTOR_BYTES + SECTOR_BYTES]
-            if len(piece) >= _TORN_BYTES and not any(piece):
+            if len(piece) >= _UNWRITTEN_ZEROS_MIN and not any(piece):
                 return True
             offset += len(piece)
         return False
@@ -203,7 +204,7 @@ class RecordReader:
         """
         data = self._data
         bytes_in_sector = -offset % SECTOR_BYTES
-        if not 0 < bytes_in_sector < _TORN_BYTES or any(data[offset : offset + bytes_in_sector]):
+        if not 0 < bytes_in_sector < _UNWRITTEN_ZEROS_MIN or any(data[offset : offset + bytes_in_sector]):
             return False
         head = data[offset : offset + HEAD_BYTES]
         length_min = int.from_bytes(head[: _LENGTH.size], "little")
@@ -216,9 +217,9 @@ class RecordReader:
         """Whether the invalid record at an offset was durable: a valid record of a later batch follows it."""
         invalid_index = self._next_index
         # The offsets of later records are unknown, so search for bytes that look like a head. A later
-        # record's 64-bit `index` and `batch` are only slightly above `invalid_index`. So the upper half of
-        # each is `invalid_index >> 32`, or one more. The pattern skips 9 bytes (length, CRC and type) to
-        # reach them.
+        # record's 64-bit `index` and `batch` are only slightly above `invalid_index`. So the upper 32 bits of
+        # each are `invalid_index >> 32`, or one more. The pattern skips 9 bytes (length, CRC and type) to
+        # reach these two fields.
         high = b"|".join(re.escape(struct.pack("<I", (invalid_index >> 32) + step)) for step in (0, 1))
         candidate = re.compile(b"(?=.{8}[\x00-\xff].{4}(?:%b).{4}(?:%b))" % (high, high), re.DOTALL)
         for match in candidate.finditer(self._data.rstrip(b"\0"), offset + 1):

@@ -11,8 +11,9 @@ order and about the whole pod.
 - A `Phase` belongs to a container, which is "active" while it is starting, running or stopping.
 - A run is one start of a container. Events about a container carry the number of its run, so that a late
   event about an earlier run is ignored.
-- A sidecar is `initialized` once it has started successfully. The next container starts only when the init
-  container before it `is_init_complete`: a sidecar must be initialized, and any other must have succeeded.
+- A sidecar is `initialized` once it runs and has passed its startup probe, if any. An init container lets the
+  next container start once it `is_init_complete`: a sidecar must be initialized, and any other init
+  container must have exited with code 0.
 - The class `Event` is an input of this machine. In contrast, the instruction `RecordEvent` records a
   Kubernetes Event.
 - A `plan` holds the settings of a pod or a container. The pod's "deadline" is its `activeDeadlineSeconds`.
@@ -77,7 +78,7 @@ class PodMachine:
         return self._take_instructions()
 
     def resume(self, now: Moment) -> list[Instruction]:
-        """Continues after the state was restored from a checkpoint: restarts timers, probes and hooks."""
+        """Continues from a saved state, as after the node agent's restart. Restarts timers, probes, hooks."""
         for container in self.state.containers:
             if container.phase is Phase.RUNNING and container.post_start_done:
                 self._containers.start_probes(container, now)
@@ -107,10 +108,10 @@ class PodMachine:
         self._output.append(ReportStatus())
         return self._take_instructions()
 
-    def mark_containers_lost(self, now_ns: int, lost: UnknownExit = SPAWNER_LOST) -> None:
+    def mark_containers_lost(self, now_ns: int, unknown_exit: UnknownExit = SPAWNER_LOST) -> None:
         """Marks all containers as ended, because the node has rebooted or its container runtime has died.
 
-        `lost` is the exit code, signal, reason and message to record for containers that were running. The
+        `unknown_exit` is the exit code, signal, reason and message to record for active containers. The
         default is for the death of the runtime's process (the "spawner"), which kills all containers.
 
         If the pod may run again, it restarts with a new sandbox and its first init container: its stage is
@@ -122,7 +123,10 @@ class PodMachine:
             if container.is_active:
                 container.last_termination = container.termination or container.last_termination
                 container.termination = Termination(
-                    *lost, started_ns=container.started_ns or now_ns, finished_ns=now_ns, run=container.run
+                    *unknown_exit,
+                    started_ns=container.started_ns or now_ns,
+                    finished_ns=now_ns,
+                    run=container.run,
                 )
             container.phase = Phase.DONE
         if any(
@@ -286,7 +290,8 @@ class PodMachine:
             if takes_new_grace:
                 self._shorten_grace(event.grace_ns, now)
         elif pod.stage in (Stage.OPENING, Stage.RUNNING, Stage.RESTARTING):
-            # Services route by the pod's status in the API, which may still say Ready after a probe failed.
+            # Nodes route connections by the pod's status in the API (`is_ready_in_api`). That status may
+            # still say Ready after a probe has failed here, and then the pod needs draining too.
             was_ready = any(
                 container.ready or (event.is_ready_in_api and container.is_active)
                 for container in pod.app_containers

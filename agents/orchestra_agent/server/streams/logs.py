@@ -99,7 +99,8 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, request.options.container)
     name = state.plan.name
-    # The first run's log is 1.log, or 0.log (`log_offset` is 1) if the logs are kept in the kubelet's layout.
+    # A log file is named after its run's number minus `log_offset`. The offset is 1 if the logs are kept in
+    # the kubelet's layout, which begins with 0.log. Otherwise it is 0.
     file_numbers = runs_of(worker.directory.logs / name)
     log_offset = worker.directory.log_offset
     runs = [number + log_offset for number in file_numbers]

@@ -93,6 +93,7 @@ class GrpcioChannel:
         await asyncio.Event().wait()
 
     async def connected(self) -> None:
+        """Waits until the channel is connected. Raises: ConnectionRefusedError if an attempt fails."""
         state = self._channel.get_state(try_to_connect=True)
         while state is not grpc.ChannelConnectivity.READY:
             if state in (grpc.ChannelConnectivity.TRANSIENT_FAILURE, grpc.ChannelConnectivity.SHUTDOWN):
@@ -221,7 +222,8 @@ class GrpcioCall:
             raise error
         code = await self._call.code()
         if code is grpc.StatusCode.OK:
-            # The call has succeeded, but the attempted operation, such as a write, came after its end.
+            # The call has succeeded, but the attempted operation, such as a write, came after its end. Our
+            # own HTTP/2 client also raises an error with the code OK for that.
             raise CallError(Code.OK, "the call has ended") from None
         raise call_error(
             grpc.aio.AioRpcError(

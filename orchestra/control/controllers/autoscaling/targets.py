@@ -29,7 +29,7 @@ def group_of(reference: v2.CrossVersionObjectReference) -> str:
 
 
 class ScaleTargets:
-    """Access to the scales of autoscalers' targets. Its methods raise no exceptions other than ApiError."""
+    """Reads and writes the targets' scale subresources. Its methods raise only ApiError."""
 
     def __init__(self, objects: ObjectStore, apis: AggregatedApis) -> None:
         self._objects = objects
@@ -65,8 +65,8 @@ class ScaleTargets:
         if not resource.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
         if isinstance(resource, RemoteKind):
-            # The remote server may be slow. `waiting()` lets the running controller (AUTHOR, a context
-            # variable) start an extra worker task meanwhile, so that other autoscalers are not delayed.
+            # The remote server may be slow. `waiting()` tells this controller's worker pool that the current
+            # worker is blocked, so that it can start an extra one and other autoscalers are not delayed.
             with AUTHOR.get().waiting():
                 return await self._apis.client.scale(resource, namespace, reference.name)
         return await self._objects.scale(resource.stored, namespace, reference.name, _crd_version(resource))
@@ -88,7 +88,7 @@ class ScaleTargets:
         # The precondition is the old number of replicas, so that a write of the target's status is no
         # conflict.
         wanted.metadata.ClearField("resourceVersion")
-        # `view` is the API version in which the write is made.
+        # `view` is the API version in which the write is made. None means the version in which it is stored.
         options = WriteOptions(manager=_MANAGER, view=_crd_version(resource))
         await self._objects.update_scale(resource.stored, wanted, scale.spec.replicas, write_options=options)
 

@@ -79,8 +79,8 @@ class GarbageCollector:
         # When a remote kind is no longer watched, its objects leave the cache, and `on_unwatched` is called
         # with each. An owner may have been waiting for that object's deletion.
         apis.on_unwatched = self._queue_waiting_owners
-        # This empty value is temporary: `subscribe_all` below already calls `_changed`, which reads it. What
-        # those calls miss is made up for when the controller starts and queues `all_keys()`.
+        # This empty value is temporary: `subscribe_all` below already calls `_changed`, which reads it. Those
+        # calls may fail to queue an object, which is harmless: the controller queues `all_keys()` at startup.
         self._caches: Mapping[Kind, Informer] = {}
         # For each kind of which an object has had an owner: the (group, kind) of those owners. Only the
         # caches of these kinds are searched for dependents.
@@ -115,7 +115,8 @@ class GarbageCollector:
     def has_work_for(self, kind: Kind) -> bool:
         """Whether an object may still have to be deleted or orphaned because of an owner of this kind.
 
-        The controller that finalizes deleted CustomResourceDefinitions asks this.
+        That is assumed while any cache has not synced. The controller that finalizes deleted
+        CustomResourceDefinitions calls this.
         """
         is_synced = all(cache.synced.is_set() for cache in self._caches.values())
         return not is_synced or bool(self._dependents_of_kind(kind))
@@ -168,7 +169,7 @@ class GarbageCollector:
         # The registry of the built-in and custom kinds.
         kinds = self._objects.kinds
         if (resource := kinds.named(reference.apiVersion, reference.kind)) is not None:
-            # A kind may be served in several API versions. `stored` is the one in which the store keeps it.
+            # A `resource` is a kind in one API version. `stored` is the `Kind` that all its versions share.
             return resource.stored
         # The reference may name a version of a custom kind that is no longer served.
         kind = kinds.in_group(*_group_and_kind(reference))
@@ -319,8 +320,8 @@ class GarbageCollector:
         # that lose their reference to it, and `plan.queue` has the dependents to reconcile.
         if plan.finish:
             # Before the finalizer is removed, all caches must catch up. Otherwise a dependent that they do
-            # not show yet would later be deleted instead of orphaned. `defined` loads the
-            # CustomResourceDefinitions. Wait for it first, because a newly defined kind has no cache yet.
+            # not show yet would later be deleted instead of orphaned. Wait first for `defined`, the cache of
+            # CustomResourceDefinitions, because a new custom kind gets its cache only once it appears there.
             await self._objects.defined.catch_up()
             if isinstance(obj, RemoteObject):
                 # A remote object's resourceVersion is not a revision of the cluster's database. Get the

@@ -1,9 +1,9 @@
 """Records warnings about NetworkPolicies that are not enforced for a running pod.
 
-When a node agent (the kubelet) cannot enforce policies, it reports that in PoliciesEnforced, a Node condition
-of Orchestra's own. `why_no_policies(node)` returns that explanation, or "" if the node enforces policies.
-This controller finds the pods that a policy selects and that already run on such a node, and records a
-Warning event on both the pod and the policy.
+A node agent (Orchestra's kubelet) that cannot enforce policies reports that in PoliciesEnforced, a Node
+condition of Orchestra's own. `why_no_policies(node)` returns the agent's reason, or "" if the node enforces
+policies. This controller finds the pods that a policy selects and that already run on such a node, and
+records a Warning event on both the pod and the policy.
 """
 
 import asyncio

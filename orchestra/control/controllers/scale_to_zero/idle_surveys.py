@@ -23,7 +23,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # The timeout of a survey in a small cluster.
 SURVEY_TIMEOUT_SECONDS: Final = 8.0
-# A survey takes no further workload once it has this many Services.
+# Once a survey has this many Services, the remaining workloads wait for the next survey.
 SERVICES_MAX: Final = 200
 # The pause between two surveys is this times the number of nodes. A survey sends one query to each node, so
 # the controller sends at most 500 queries a second on average.
@@ -46,9 +46,9 @@ class _Survey:
 class IdleSurveys:
     """Queues the workloads' requests, and runs one survey at a time.
 
-    `service_use` is the link to the node agents: it has a send queue (*outbox*) for each connected agent,
-    and calls its `on_report` with their answers. `serving_nodes` are the nodes that are ready or whose agent
-    is restarting. All of them must answer, and the caller keeps the set current. `on_result` is called with a
+    `service_use` is the link to the node agents. It has a send queue (*outbox*) for each connected agent, and
+    passes their answers to `_handle_report`. `serving_nodes` are the nodes that are ready or whose agent is
+    restarting. All of them must answer, and the caller keeps the set current. `on_result` is called with a
     workload's uid when its result is ready.
     """
 
@@ -130,7 +130,8 @@ class IdleSurveys:
                 if survey.waiting:
                     await survey.done.wait()
         if unsent:
-            # The first of these nodes did not apply its updates in time. The others were never asked.
+            # The first of these nodes did not apply the earlier changes in time. The nodes after it were
+            # never asked, so they are not reported as silent.
             return [next(iter(unsent))]
         return sorted({*survey.waiting, *survey.lost})
 

@@ -1,4 +1,4 @@
-"""Time series of resource usage, in memory, for the plots of the dashboard's history. It does no I/O.
+"""Time series of resource usage, kept in memory for the dashboard's plots. This module does no I/O.
 
 A "subject" (a pod, a workload, a namespace, a node or the cluster) has one series. Each sample is packed into
 14 bytes, and is replicated between the control plane servers in that form. Older samples are downsampled: all
@@ -163,7 +163,7 @@ class SeriesStore:
     """All series, in one table for pods and one for the other subjects.
 
     When a table is full, a new series replaces the one that has had no sample for longest, provided that this
-    is over _ENDED_SECONDS. Otherwise the new series is dropped.
+    is over _ENDED_SECONDS. Otherwise the new series is dropped. The CLUSTER's series is always added.
     """
 
     def __init__(self) -> None:

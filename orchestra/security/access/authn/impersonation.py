@@ -56,7 +56,7 @@ def parse_impersonation(metadata: Metadata) -> tuple[User | None, tuple[Attribut
     if uid:
         permissions.append(Attributes("impersonate", _GROUP, "uids", name=uid))
     namespace, _, account = name.removeprefix(SERVICE_ACCOUNT_PREFIX).partition(":")
-    # The validators return the problem with a name, and a false value if it is valid.
+    # `dns_label` and `dns_subdomain` return an error message, so `not` means that the name is valid.
     if name.startswith(SERVICE_ACCOUNT_PREFIX) and not dns_label(namespace) and not dns_subdomain(account):
         user_permission = Attributes("impersonate", "", "serviceaccounts", namespace, account)
         groups = groups or list(service_account_user(namespace, account).groups)

@@ -1,8 +1,8 @@
-"""The watches of a store on an external etcd cluster, served from one shared etcd stream of all keys.
+"""Implements the watches of `EtcdStore`, which keeps Orchestra's data in an external etcd cluster.
 
-The newest events are kept in memory, and a `WatchHub` (the "hub") delivers them to the watches.
-`hub.advance()` wakes the watches that match newly added events. A watch that needs older events reads them
-from etcd on its own stream until it has caught up.
+All watches share one etcd stream of all keys. Its newest events are kept in memory, and a `WatchHub` (the
+"hub") delivers them to the watches. `hub.advance()` wakes the watches that match newly added events. A watch
+that needs older events reads them from etcd on its own stream until it has caught up.
 
 A "bookmark" is a batch without events, which only reports up to which revision nothing has matched. An idle
 watch gets one after every BOOKMARK_REVISIONS revisions.
@@ -65,14 +65,17 @@ class RecentHistory:
         self.compact_revision = max(self.compact_revision, revision + 1)
 
     def compacted(self, revision: int) -> None:
-        """Compacts the history as etcd did: watches must not get events that etcd no longer has."""
+        """Compacts the history as etcd did: watches must not get events that etcd no longer has.
+
+        Unlike after `_forget`, `revision` itself can still be served, since etcd too has lost its prev_kv.
+        """
         revision = min(revision, self.revision + 1)
         if revision > self.compact_revision:
             self.history.compact(revision)
             self.compact_revision = revision
 
     def jump(self, revision: int) -> None:
-        """Discards all events, and continues after another revision."""
+        """Discards all events. The next events to be added are those after `revision`."""
         self.history = EventHistory()
         self.revision = revision
         self.compact_revision = revision + 1
@@ -184,7 +187,7 @@ class EtcdWatches:
             watch.send_bookmark()
 
     def compacted(self, revision: int) -> None:
-        """Called after this store has compacted etcd."""
+        """Called after the EtcdStore has asked etcd to compact its history at this revision."""
         self.recent.compacted(revision)
 
     def fail(self, reason: str) -> None:

@@ -1,8 +1,9 @@
 """A cache of the webhook configurations, admission policies and policy bindings, in each API server.
 
-Each write of such a configuration also writes the key STAMP_KEY. The "stamp" is the mod revision of that key,
-and so identifies one state of all configurations. A write of any other kind of object checks, in its
-transaction, that the stamp is still that of the cache. If not, the cache is refreshed and the write retried.
+Each write of such a configuration, except of its status, also writes the key STAMP_KEY. The "stamp" is the
+mod revision of that key, and so identifies one state of all configurations. A write of any other object, such
+as a Pod, checks in its transaction that the stamp is still that of the cache. If not, the cache is refreshed
+and the write is retried.
 
 A configuration is therefore in effect on every master (control plane server) as soon as its write returns,
 even on a master that has just started. This needs no watch, and no read while nothing changes.
@@ -45,15 +46,15 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# Added to the transaction that writes a configuration, so that the stamp changes. Nothing is reserved or
-# released here: `ReservationSet.released` is simply where a write carries extra, unconditional operations.
+# Added to the transaction that writes a configuration, so that the stamp changes. A `ReservationSet` holds
+# the extra operations of a write. Despite its name, `released` takes any unconditional operation.
 STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
 
 
 class ConfigurationSnapshot:
     """An immutable snapshot of all configurations at one stamp.
 
-    Their status may be outdated, because a write of the status does not change the stamp.
+    The objects' status may be outdated, because a write of the status does not change the stamp.
     """
 
     def __init__(

@@ -29,7 +29,7 @@ class UnservableRule(Exception):
 
 
 def digest(*parts: object) -> str:
-    """Returns a hexadecimal digest of these values, which needs no escaping in HAProxy's configuration."""
+    """Hashes values for the name of a backend, ACL or file. The hexadecimal result needs no escaping."""
     return hashlib.blake2b(repr(parts).encode(), digest_size=10).hexdigest()
 
 

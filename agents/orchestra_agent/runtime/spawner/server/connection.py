@@ -58,7 +58,6 @@ class AgentConnection:
         self.awaits_room = False
 
     def fileno(self) -> int:
-        """Returns the socket's file descriptor."""
         return self._agent.fileno()
 
     @property
@@ -166,14 +165,14 @@ class AgentLink:
         return self._connection is not None
 
     def descriptors(self) -> set[int]:
-        """Returns the file descriptor of the connection, if there is one."""
+        """Returns a set with the connection's file descriptor, or an empty set if no agent is connected."""
         return set() if self._connection is None else {self._connection.fileno()}
 
     def send_reply(self, request_id: int | None, reply: protocol.Reply) -> None:
         """Sends a reply if an agent is connected. Its file descriptors are closed in any case."""
         header: protocol.Header = {"id": request_id}
-        # The key "given" lists the file descriptors to pass to the agent. They travel as ancillary data, so
-        # the header overwrites that list with its length.
+        # The reply's key "given" lists the file descriptors to pass to the agent. They travel as ancillary
+        # data (SCM_RIGHTS), so in the JSON that key holds only their number.
         fds = reply.get("given", [])
         if fds:
             header["given"] = len(fds)

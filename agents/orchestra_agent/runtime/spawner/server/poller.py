@@ -22,7 +22,7 @@ class Poller:
         return self._epoll.fileno()
 
     def watch(self, fd: int, handler: Callable[[], None], events: int = select.EPOLLIN) -> None:
-        """Calls the handler at each of these events, and when the peer has closed the pipe or socket."""
+        """Registers a handler for the epoll `events` on `fd`. It is also called on a hangup or an error."""
         self._handlers[fd] = handler
         self._epoll.register(fd, events)
 
