@@ -46,14 +46,14 @@ _GROUPS = (
     "Advanced Commands",
     "Settings Commands",
 )
-_RUN, _BASIC, _DEPLOY, _MANAGE, _ACCESS, _TROUBLE, _ADVANCED, _OTHER = _GROUPS
+_LOCAL, _BASIC, _DEPLOY, _MANAGE, _ACCESS, _TROUBLE, _ADVANCED, _SETTINGS = _GROUPS
 # For each verb: its module relative to orchestra.cli, its heading, and its summary in `orchestra --help`. The
 # module's COMMANDS has the full definition. The summaries are here so that the help imports no verb.
 VERBS: dict[str, tuple[str, str, str]] = {
-    "up": ("verbs.up", _RUN, "Run a whole cluster on this machine, and an application on it"),
-    "master": ("daemons.master", _RUN, "Run a master"),
-    "agent": ("daemons.agent", _RUN, "Run an agent: this machine becomes a node"),
-    "service": ("verbs.service", _RUN, "Run this machine's master or agent as a system service"),
+    "up": ("verbs.up", _LOCAL, "Run a whole cluster on this machine, and an application on it"),
+    "master": ("daemons.master", _LOCAL, "Run a master"),
+    "agent": ("daemons.agent", _LOCAL, "Run an agent: this machine becomes a node"),
+    "service": ("verbs.service", _LOCAL, "Run this machine's master or agent as a system service"),
     "get": ("verbs.get", _BASIC, "Display one or many resources"),
     "create": ("verbs.create", _BASIC, "Create a resource from a file, from stdin or from flags"),
     "expose": ("verbs.expose", _BASIC, "Create a service for pods, and with --host an HTTPS ingress"),
@@ -106,13 +106,17 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "replace": ("verbs.replace", _ADVANCED, "Replace resources with those of a file or stdin"),
     "patch": ("verbs.patch", _ADVANCED, "Update fields of a resource"),
     "wait": ("verbs.wait", _ADVANCED, "Wait for a condition of one or many resources"),
-    "label": ("verbs.label", _OTHER, "Update the labels of a resource"),
-    "annotate": ("verbs.label", _OTHER, "Update the annotations of a resource"),
-    "completion": ("verbs.completion", _OTHER, "Print the completion code for bash, zsh, fish or PowerShell"),
-    "api-resources": ("verbs.api_resources", _OTHER, "Print the resources that the server knows"),
-    "api-versions": ("verbs.api_resources", _OTHER, "Print the API versions that the server knows"),
-    "config": ("verbs.config", _OTHER, "Show and change the configuration file"),
-    "version": ("verbs.version", _OTHER, "Print the client's and the server's version"),
+    "label": ("verbs.label", _SETTINGS, "Update the labels of a resource"),
+    "annotate": ("verbs.label", _SETTINGS, "Update the annotations of a resource"),
+    "completion": (
+        "verbs.completion",
+        _SETTINGS,
+        "Print the completion code for bash, zsh, fish or PowerShell",
+    ),
+    "api-resources": ("verbs.api_resources", _SETTINGS, "Print the resources that the server knows"),
+    "api-versions": ("verbs.api_resources", _SETTINGS, "Print the API versions that the server knows"),
+    "config": ("verbs.config", _SETTINGS, "Show and change the configuration file"),
+    "version": ("verbs.version", _SETTINGS, "Print the client's and the server's version"),
 }
 # Verbs that the help does not list, with their modules.
 _HIDDEN_VERBS = {"__complete": "verbs.completion"}
@@ -157,9 +161,9 @@ def _run_command_line(arguments: Sequence[str]) -> int:
 
 def _run_async_command(invocation: Invocation) -> int:
     """Runs a command that is a coroutine, as all but the standalone ones are. Returns the exit code."""
-    # Importing asyncio is slow, so some commands, such as `get pods`, are first tried with a simple blocking
-    # API client. `run_blocking` returns None in cases that this client cannot handle, such as a paginated
-    # list. The command is then run from the start with the asyncio client.
+    # Importing asyncio is slow, so commands that finish quickly, such as `get pods`, are first tried with a
+    # simple blocking API client. `run_blocking` returns None in cases that this client cannot handle, such as
+    # a paginated list. The command is then run from the start with the asyncio client.
     suits_blocking_client = invocation.is_short_read
     code = invocation.run_blocking() if suits_blocking_client else None
     if code is not None:
@@ -295,7 +299,7 @@ def _configure_logging(verbosity: int) -> None:
     if verbosity > 1:
         from orchestra.base.log import configure
 
-        # -v=2 shows the log's info messages, and -v=3 also its debug messages.
+        # -v=2 shows info messages (verbosity 1 of `configure`), and -v=3 also debug messages (2).
         configure(verbosity - 1)
 
 
@@ -384,7 +388,7 @@ if __name__ == "__main__":
 
     # Disables Python's garbage collector (`gc`), to start faster.
     pause_collections()
-    # Loads modules directly from their .pyc files.
+    # Imports Orchestra's own modules by a shortcut, if their .pyc files are up to date.
     use_fast_imports()
     # Skips the garbage collection that Python does when it exits.
     skip_last_collections()

@@ -20,10 +20,11 @@ from typing import Final
 from orchestra.base.lazy_patterns import lazy_pattern
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 
+# The name of the lock file, in the node's data directory.
 LOCK_FILE: Final = "pause.lock"
 _V1_FREEZER_FILE: Final = "freezer.state"
-# Matches a container's cgroup, .../orchestra-NODE/POD/CONTAINER, at the start of a path. NODE is a random
-# hexadecimal id. The path is longer if the container's programs have created cgroups of their own.
+# Matches a container's cgroup, .../orchestra-NODE/POD/CONTAINER, at the start of a path. NODE is a hex number
+# that identifies the node. The path is longer if the container's programs have created cgroups of their own.
 _CONTAINER_CGROUP: Final = lazy_pattern(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 

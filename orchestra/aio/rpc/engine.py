@@ -23,8 +23,9 @@ def new_channel(
     target: str, *, keepalive: Keepalive, request_bytes_max: int, tls: Tls | None = None
 ) -> Channel:
     """Returns a channel of the configured engine. Without `tls` it uses plain text. Raises: UsageError."""
-    # With `server_name`, the server's certificate must be valid for that name instead of the dialed host.
-    # Such connections need certificate checks that grpcio does not offer.
+    # `server_name` is set for connections within a cluster: the server's certificate must be valid for that
+    # name instead of the dialed host. These connections need TLS settings that grpcio does not offer, such as
+    # never matching the name against a certificate's Common Name.
     if _uses_own_engine() or (tls is not None and tls.server_name):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
@@ -66,8 +67,8 @@ def new_server(
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
-            # A server that needs the origin authenticates its callers. With `is_guarded`, a server at its
-            # connection limit closes its oldest unauthenticated connection to make room for a new one.
+            # With `is_guarded`, a server at its connection limit closes its oldest unauthenticated connection
+            # to make room for a new one. That suits the servers that authenticate their callers.
             is_guarded=needs_origin,
             web=web,
         )

@@ -86,7 +86,7 @@ class ImagesService:
             # Raises NotFound, which is the better error if the node does not exist.
             await self._objects.get(NODE, "", node)
             why = f'the agent of node "{node}" is not connected'
-            # Just after a change of the leading master, a healthy agent has yet to reconnect. `not_done`
+            # While the leading master changes, even the agent of a Ready node has no session. `not_done`
             # then tells the client that the call had no effect, and can safely be retried.
             is_reconnecting = hub.is_awaiting_new_leader(node)
             raise Unavailable(why, kind="nodes", name=node, not_done=is_reconnecting)
@@ -97,7 +97,7 @@ class ImagesService:
         def open_message(stream_id: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=stream_id, images=command))
 
-        # Error messages about this stream call it "the answer".
+        # `description` is the noun by which error messages refer to the stream.
         stream = open_stream(hub, session, description="answer", make_open_message=open_message)
         async with aclosing(stream) as outputs:
             async for output in outputs:

@@ -2,7 +2,7 @@
 
 With -f it creates the objects in manifests. Its subcommands build one object from flags: those for
 Deployments, Namespaces and PriorityClasses are here, and the others are in the modules `create_*.py`. The
-module `generated` has the helpers that they share, such as for building a container.
+module `generated` (which is not generated code) has their shared helpers, such as for building a container.
 
 A `Session` has one command's arguments, its parsed flags (`options`), its API client and its output.
 `ChangePrinter` prints the result for each object, and knows the --dry-run mode: `is_client_dry_run` or

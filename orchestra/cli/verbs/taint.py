@@ -28,7 +28,7 @@ class _TaintEdit(NamedTuple):
 
     key: str
     value: str
-    # It is "" for a removal of the key with any effect.
+    # "" for `key-`, which removes the key's taints of every effect.
     effect: str
     remove: bool
 
@@ -83,7 +83,7 @@ async def _taint(session: Session) -> int:
     if not edits:
         raise UsageError("at least one taint update is required: taint node NAME KEY=VALUE:EFFECT")
     session.arguments = words[:first_edit]
-    # Fetch the objects that the remaining arguments name. `failures` has the errors for missing ones.
+    # `find` fetches the objects that `session.arguments` names. `failures` has the errors for missing ones.
     found = await find(session)
     error_lines = [line for failure in found.failures for line in format_error(failure)]
     for node in found.objects:

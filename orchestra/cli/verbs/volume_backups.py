@@ -141,6 +141,7 @@ async def _restore_volume(session: Session, annex: Annex, saved: SavedVolume, no
 
     volume_name, _ = await claim.update_record(add_snapshot)
     try:
+        # The server looks up the snapshot's node and folder in the record.
         await session.client.put_volume(volume_name, name, chunks())
         volume_name, task = await claim.request_task(record.RESTORE, node, name)
         # `follow` waits until the task has ended. With `quietly`, it prints only problems, and no progress.

@@ -1,9 +1,9 @@
 """The entry point of `orchestra why`: explains where pods are scheduled, or why they get no node.
 
 For each pod or workload, it reads the cluster, and simulates the scheduler with `control/scheduling/advice`.
-If a pod is *stuck* (gets no node), it measures resource usage, and searches for changes that would help. The
-CLI calls it, and so does `control/insight/why`, which explains unhealthy objects on the masters (the servers
-of the control plane). A *subject* is a pod, or a workload with its pods.
+If a pod is *stuck* (gets no node), it measures the CPU and memory usage of running pods, and searches for
+changes that would help. The CLI calls it, and so does `control/insight/why`, which runs on the masters (the
+control plane servers) and explains unhealthy objects. A *subject* is a pod, or a workload with its pods.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -22,8 +22,8 @@ from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.strategies.strategy import strategy_of
 
-# A workload's usage is measured only if it has at most this many running pods, since each node must be
-# queried.
+# A workload's usage is measured only if it has at most this many running pods, because measuring takes a
+# request to each of their nodes.
 _MEASURED_MAX: Final = 500
 
 
@@ -113,7 +113,7 @@ async def explain_scheduling(
             # `advise` modifies `answer`: it adds the usage, and suggestions for how to make the pod fit.
             await compute(partial(advise, model, answer, usages))
         if subject.file:
-            # `examine` has left `model` unchanged. This adds the manifest's pods to it.
+            # The subject comes from a manifest. Add its pods to `model`, which `examine` has left unchanged.
             simulate(model, subject)
         results.append(SchedulingResult(obj, answer, model.snapshot.hidden))
     return results

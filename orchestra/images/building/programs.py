@@ -37,7 +37,8 @@ _ARCHITECTURES: Final = {
     (258, 2, 1): "loong64",
 }
 _HEADER_BYTES: Final = 20
-_LINE_BYTES_MAX: Final = 4096
+# How much of a file is read to find a script's first line, or the path of a binary's dynamic loader.
+_INSPECTED_BYTES_MAX: Final = 4096
 # The magic numbers of Windows and macOS executables.
 _NON_LINUX_MAGIC: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 
@@ -71,7 +72,7 @@ def libc_of_program(file: Path) -> str:
     """Returns the C library whose loader a binary names: "glibc", "musl", or "" for a static binary."""
     with file.open("rb") as opened:
         # Linkers put the loader's path right after the headers.
-        found = re.search(rb"/lib\w*/ld(-musl|-linux|64)[\w-]*\.so\.\d\0", opened.read(_LINE_BYTES_MAX))
+        found = re.search(rb"/lib\w*/ld(-musl|-linux|64)[\w-]*\.so\.\d\0", opened.read(_INSPECTED_BYTES_MAX))
     if not found:
         return ""
     return "musl" if found[1] == b"-musl" else "glibc"
@@ -83,7 +84,7 @@ def script_problem(file: Path, *, is_executed: bool) -> str:
     `is_executed` means that the file is the command itself, and not the argument of an interpreter.
     """
     with file.open("rb") as opened:
-        line = opened.readline(_LINE_BYTES_MAX)
+        line = opened.readline(_INSPECTED_BYTES_MAX)
     is_utf16 = line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     is_script = file.suffix == ".sh" or (is_executed and line.removeprefix(codecs.BOM_UTF8).startswith(b"#!"))
     if is_utf16 and (is_executed or file.suffix in (".sh", ".py", ".js")):
@@ -104,7 +105,7 @@ def command_of(folder: Path, names: Collection[str]) -> list[str]:
     `names` are the folder's files that go into the image.
     """
     if "Procfile" in names:
-        return _of_procfile(folder / "Procfile")
+        return _command_of_procfile(folder / "Procfile")
     return next(([runner, name] for name, runner in _SCRIPTS.items() if name in names), [])
 
 
@@ -114,7 +115,7 @@ def no_command_error(source: Path) -> BuildError:
     return BuildError(f"cannot tell what starts {source}: end the line with `-- COMMAND`{usual}")
 
 
-def _of_procfile(file: Path) -> list[str]:
+def _command_of_procfile(file: Path) -> list[str]:
     matches = (re.fullmatch(r"([\w-]+):\s*(\S.*)", line.strip()) for line in lines_of(file))
     lines = {each[1]: each[2] for each in matches if each}
     if "web" not in lines and len(lines) != 1:
@@ -127,4 +128,5 @@ def _of_procfile(file: Path) -> list[str]:
     if re.match(r"\w+=", line):
         return ["sh", "-c", f"exec env {line}"]
     words = line.removeprefix("exec ")
+    # Without characters that a shell interprets, the command can be split at spaces and run directly.
     return words.split() if shlex.join(words.split()) == words else ["sh", "-c", f"exec {words}"]

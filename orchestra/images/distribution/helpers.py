@@ -73,7 +73,7 @@ class _Output(asyncio.SubprocessProtocol):
 async def _query_helper(name: str, host: str) -> Login:
     """Returns a helper's credentials for a registry, which may be empty.
 
-    Raises: FormatError, whose message never contains a secret.
+    Raises: FormatError if the helper is missing, fails or times out. The message never contains a secret.
     """
     program = f"docker-credential-{name}"
     path = shutil.which(program) if re.fullmatch(r"[\w.+-]+", name) else None

@@ -22,11 +22,12 @@ SELF: Final = "."
 ANY: Final = "*"
 DEPTH_MAX: Final = 100
 
-# The explicit form of a leaf. Recursive calls get it, because they would take `{}` for the empty set.
+# A leaf, written out. As a branch, `{}` is a leaf, but as an argument it is the empty set. So the functions
+# below pass this instead when they recurse into a leaf.
 _ONLY_SELF: Final[FieldSet] = {SELF: {}}
 
-# Encodes a value as canonical JSON: sorted keys, and no spaces. `large_json` works like `json`, but lets
-# other threads run during a large document.
+# Encodes a value as canonical JSON: sorted keys, and no spaces. `large_json` works like `json`, but does not
+# hold the GIL for the whole of a large document.
 canonical_json: Final = large_json.encoder(sort_keys=True, ensure_ascii=False)
 
 

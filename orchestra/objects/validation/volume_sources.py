@@ -74,9 +74,9 @@ def validate_source(
 ) -> str:
     """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
 
-    `ran_in_0_4` says that Orchestra 0.4.0 could run a manifest with this volume even if the volume fails the
-    checks that were added later. Those checks then report lenient errors. It is true for a PersistentVolume,
-    and for a pod's volume that no container mounts.
+    With `ran_in_0_4`, the checks that were added after Orchestra 0.4.0 report lenient errors, so that
+    manifests that worked in that release keep working. Callers set it for a PersistentVolume, and for a pod's
+    volume that no container mounts: 0.4.0 ran a pod even if such a volume was invalid.
     """
     sources = [(field.name, source) for field, source in volume_source.ListFields()]
     if not sources:

@@ -9,11 +9,11 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 
-# The most layers of an image. This is the limit of overlayfs, and therefore of containerd. Docker builds
-# images of at most 127 layers.
+# The most layers of an image. It is the kernel's limit for overlayfs, so containerd cannot run an image with
+# more either. Docker builds images of at most 127 layers.
 LAYERS_MAX: Final = 500
-# The most directories in one overlay mount, whose options name them all and must fit into one memory page.
-# If an image has more layers, its lowest layers are combined into one directory.
+# The most directories that Orchestra puts into one overlay mount. The mount options name them all, and must
+# fit into one memory page. If an image has more layers, its lowest layers are combined into one directory.
 MOUNTED_LAYERS_MAX: Final = 200
 # The absolute limit of a layer's unpacked size.
 LAYER_BYTES_MAX: Final = 128 << 30
@@ -21,6 +21,7 @@ LAYER_BYTES_MAX: Final = 128 << 30
 _BASE_BYTES_ALLOWANCE: Final = 1 << 30
 # For comparison: programs compress to about a third, and zeros to a thousandth.
 _EXPANSION_MAX: Final = 100
+# The absolute limit of a layer's tar entries.
 _ENTRIES_MAX: Final = 800_000
 # A layer may have this many entries, plus one for each `_COMPRESSED_BYTES_PER_ENTRY` of its compressed size.
 _BASE_ENTRIES_ALLOWANCE: Final = 50_000

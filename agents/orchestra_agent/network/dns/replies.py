@@ -7,7 +7,7 @@ invalidated.
 
 from collections.abc import Hashable, Iterable
 
-# A query without its first two bytes, which are its id. A query that came over TCP is wrapped in a tuple to
+# A query without its first two bytes, the DNS message ID. A query that came over TCP is wrapped in a tuple to
 # give it a separate entry, since it may get a longer reply than over UDP.
 QueryKey = bytes | tuple[bytes]
 # Any value that identifies data from which replies are built, such as a Service's key or an IP address.
@@ -22,7 +22,7 @@ class ReplyCache:
     """Encoded replies by query. It evicts nothing: `responder.py` clears it if `size_bytes` is too large."""
 
     def __init__(self) -> None:
-        # The replies, without their ids. Other modules keep a reference to this dictionary: do not rebind it.
+        # The replies, also without the ID. Other modules keep a reference to this dict: do not rebind it.
         self.by_query: dict[QueryKey, bytes] = {}
         # Maps `hash(dependency)` to the queries whose replies depend on it. Storing only the hash, and a
         # single query without a list, saves memory. A hash collision is harmless: it removes a reply too

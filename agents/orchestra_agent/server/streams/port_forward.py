@@ -54,7 +54,7 @@ async def _relay(call: StreamCall, connection: socket.socket) -> None:
                     connection.shutdown(socket.SHUT_WR)
                     client_ended.set()
             except OSError:
-                # The server has stopped reading. Its output still goes to the client.
+                # The program behind the port has stopped reading. Its output still goes to the client.
                 client_ended.set()
 
         await call.send(opened=True)
@@ -78,7 +78,8 @@ async def _connect_to_pod(worker: "PodWorker", port_request: streams.PortRequest
     port = port_request.port
     address = network.addresses[0]
     # `network.ports` has the declared ports of each container. In each, `host` and `host_port` are not
-    # Kubernetes' hostIP and hostPort, but where the container really listens. `host` may be "".
+    # Kubernetes' hostIP and hostPort, but where the container really listens. If `host` is "", the
+    # container is reached at the pod's IP address.
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     listening_ip = (declared[0].host or address) if declared else address
     listening_port = declared[0].host_port if declared else port

@@ -82,7 +82,10 @@ class ReviewsService:
         return pb.UserInfo(name=user.name, groups=user.groups)
 
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> "Certificate":
-        """Returns the CA certificates that clients should trust, in the response's field `authorities`."""
+        """Returns the CA certificates that clients should trust.
+
+        They are in the response's field `authorities`. Its field `certificate` stays empty.
+        """
         await self._gate.credential_cache.wait_ready()
         return self._gate.keys.certificate()
 
@@ -99,5 +102,6 @@ class ReviewsService:
         return pb.CreateSessionResponse(id=token_id(code), code=code)
 
     async def EndSession(self, request: pb.EndSessionRequest, context: Context) -> pb.EndSessionResponse:
+        """Ends a dashboard session. It does nothing if the session belongs to another user."""
         await BrowserSessions(self._gate.credential_cache).end(request.id, CALLER.get().user.name)
         return pb.EndSessionResponse()

@@ -1,15 +1,17 @@
 """The connection pools for the calls of a master (an API server) to webhooks and aggregated API servers.
 
-There is one pool for each server (an `ExtensionServer`). It resolves the server to its endpoints (each a
-`ServiceEndpoint`: address, port and pod), balances requests over them round-robin, retries where that is
-safe, and keeps idle connections. A "stream" is a long-running request, such as a watch.
+There is one pool for each webhook or aggregated API server, called a "server" here (`ExtensionServer`). The
+pool resolves the server to its endpoints (each a `ServiceEndpoint`: address, port and pod), balances requests
+over them round-robin, retries where that is safe, and keeps idle connections. A "stream" is a long-running
+request, such as a watch.
 
 A connection to a pod is a tunnel through the agent (Orchestra's kubelet) of the pod's node. The tunnel passes
-through the leader, which is the master that the agents are connected to. `PodStreams` opens such tunnels.
+through the leader, which is the master that the agents are connected to. `PodStreams` opens such tunnels. A
+`BackgroundConnection` is a tunnel or a direct TCP connection, with a task that keeps reading from it.
 
 Unlike Kubernetes, Orchestra can scale a server's pods to zero while they are idle. They are then "asleep". A
-call wakes them and waits. The exception is a background call, such as a periodic availability check, for
-which the caller sets the context variable `IS_ROUTINE`: it fails instead.
+call wakes them and waits. The exception is a call for which the caller sets the context variable
+`IS_ROUTINE`, such as a periodic availability check: it fails instead.
 
 A failed call raises RemoteError, whose attribute `why` is a `FailureCause`.
 """
@@ -73,11 +75,13 @@ _RESOLVE_INTERVAL_SECONDS: Final = 0.5
 _FRESH_SECONDS: Final = 0.5
 # An endpoint that has failed is tried last for this long.
 _FAILED_SECONDS: Final = 5.0
+# The most endpoints that one attempt to get a connection tries.
 _ENDPOINTS_TRIED_MAX: Final = 8
 # The pause before a call retries after a `_TransientError`.
 _RETRY_SECONDS: Final = 0.05
 # While an agent is disconnected, a master tries for this long to connect to its pod directly.
 _DIRECT_SECONDS: Final = 0.5
+# The limit in `ConnectionPools.lines` on one line of a response, and on the body of an error response.
 _LINE_BYTES_MAX: Final = 4 << 20
 
 
@@ -303,6 +307,7 @@ class ConnectionPools:
         """
         known_endpoints = pool.endpoints
         endpoints = pool.next_endpoints()
+        # Resolving raises if a server has no ready endpoint, unless its pods may be asleep.
         if not endpoints:
             raise _asleep_error(pool.server)
         if (connection := pool.take(endpoints[0], idle_seconds)) is not None:
@@ -351,6 +356,7 @@ class ConnectionPools:
 
     async def _connect(self, pool: "_Pool", endpoint: ServiceEndpoint) -> HttpConnection:
         try:
+            # There is no tunnel for a webhook with a URL, or for an address that belongs to no pod or node.
             if (tunnel_request := await tunnel_request_for(self._objects, pool.server, endpoint)) is None:
                 direct = BackgroundConnection(dial(endpoint.address, endpoint.port), leader_changed=None)
                 return await self._secure(pool, endpoint, direct)
@@ -378,7 +384,6 @@ class ConnectionPools:
     ) -> HttpConnection:
         """Waits until the transport is connected, and performs the TLS handshake."""
         self._transports.add(transport)
-        # The transport's task reads from the connection, and ends when the connection does.
         transport.task.add_done_callback(lambda _: self._transports.discard(transport))
         try:
             await transport.connected()
@@ -481,6 +486,7 @@ class _Pool:
 
 def _asleep_error(server: ExtensionServer) -> RemoteError:
     """Returns the error for a server whose pods are asleep or still starting."""
+    # The host is the Service's DNS name, which begins with the Service's own name.
     no_endpoints = f'no endpoints available for service "{server.host.partition(".")[0]}"'
     if IS_ROUTINE.get():
         return RemoteError(FailureCause.ASLEEP, f"{no_endpoints}: its pods sleep")

@@ -1,4 +1,4 @@
-"""Keeps the Available condition of APIServices, like kube-aggregator's availability controller.
+"""Updates the Available condition of APIServices, like kube-aggregator's availability controller.
 
 A check first looks at the APIService's Service and endpoints, and then requests the aggregated server's
 discovery document. The resulting *verdict* is the status, reason and message of the condition.
@@ -48,7 +48,8 @@ _FIRST_RETRY_NS: Final = NS_PER_SECOND // 2
 _WAKE_GRACE_NS: Final = HOLD_SECONDS * NS_PER_SECOND
 # The index of APIServices by `NAMESPACE/NAME` of their Service.
 _BY_BACKING_SERVICE: Final = "backend"
-# The list in NAMESPACED_RESOURCES_ANNOTATION is cut to this length. Only the annotation's presence is tested.
+# The list in NAMESPACED_RESOURCES_ANNOTATION is cut to this length. That does no harm, because the code that
+# reads the annotation only checks whether it exists.
 _ANNOTATION_CHARS_MAX: Final = 1024
 
 
@@ -136,8 +137,8 @@ class AvailabilityReconciler:
         if verdict is not None and verdict.reason == MISSING_ENDPOINTS and are_connections_held(slices):
             workloads = self._scale_to_zero_index.selected_by((reference.namespace, reference.name))
             # A workload goes to sleep in two steps. First its pods are taken out of the endpoints
-            # (`are_endpoints_withdrawn`). Then it is scaled to zero, and `waking_replicas` returns the
-            # replica count to restore. For a workload that is awake, that function returns 0.
+            # (`are_endpoints_withdrawn`), and then it is scaled to zero. `waking_replicas` is nonzero only
+            # after the second step: it returns the replica count that the workload will get when it wakes.
             if any(each.are_endpoints_withdrawn or waking_replicas(each.workload) for each in workloads):
                 if is_available(api):
                     return ReconcileResult(requeue_after_ns=_CHECK_INTERVAL_NS)

@@ -152,6 +152,7 @@ class Dependents(Generic[OwnerT_co, ObjectT_co]):
                 raise Conflict(f'{self.owners.kind.resource} "{key[1]}" has changed since it was read')
         for obj in ownership.adopt:
             # `mutate` applies the function to the newest version of the object, and writes the result.
+            # `add_controller` changes nothing if the object has a controller by now, or is being deleted.
             written = await self._writes.mutate(key, obj, lambda live: add_controller(live.metadata, owner))
             controller = controller_of(written.metadata)
             if controller is None or controller.uid != owner.metadata.uid:

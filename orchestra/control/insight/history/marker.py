@@ -2,13 +2,16 @@
 
 This runs on the leading master, the control plane server that runs the controllers. A mark's type is:
 
-- FAILOVER when a master begins to lead, and when a node stops being Ready ("is lost") or is Ready again;
+- FAILOVER when a master begins to lead. The same type is used when a node stops being Ready ("is lost") or is
+  Ready again;
 - ROLLOUT when a rollout begins or ends;
-- EVENT for a Kubernetes Event.
+- EVENT for a Kubernetes Event;
+- CHANGE when a user creates, changes or deletes an object. `changes.py` builds these marks.
 
 A mark's "subject" is the object that it is about, and its "application" is the top-level workload to which
 that object belongs. An `ObjectName` identifies such an object, and its `ref` converts it to the protobuf
-message that a mark holds. A mark's `revision` is the resourceVersion of the change that has caused it.
+message that a mark holds. A mark's `revision` is the resourceVersion of the object that it was made from. It
+distinguishes the subject from an earlier object of the same name.
 """
 
 import asyncio
@@ -58,7 +61,8 @@ def mark_of(event: core.Event, now: float) -> pb.Mark:
         event.eventTime,
         event.metadata.creationTimestamp,
     )
-    texts = (about.namespace, about.name, about.kind, about.apiVersion.rpartition("/")[0])
+    api_group = about.apiVersion.rpartition("/")[0]
+    texts = (about.namespace, about.name, about.kind, api_group)
     return pb.Mark(
         id=event.metadata.uid,
         time=min(now, next(filter(None, map(time_ns, times)), 0) / NS_PER_SECOND),
@@ -99,8 +103,8 @@ class MarkRecorder:
     def add(self, mark: pb.Mark) -> None:
         """Adds a mark, with the application to which its subject belongs.
 
-        A mark may arrive with its subject's direct owner, such as a ReplicaSet, in `application`. That is
-        replaced by the top-level workload, such as the Deployment.
+        A CHANGE mark may already have its subject's direct owner, such as a ReplicaSet, in `application`.
+        That is replaced by the top-level workload, such as the Deployment.
         """
         name = ObjectName.from_ref(mark.subject)
         # Looks up an object in the informers' caches.

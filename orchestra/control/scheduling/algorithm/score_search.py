@@ -22,7 +22,7 @@ from orchestra.control.scheduling.plugins.registry import SCORES
 def _rankings(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
     """Returns the ranking of each plugin that tells any candidates apart, as (weighted score, nodes)."""
     all_candidates = candidates.nodes
-    # Clears the lowest bit. With at most one candidate, nothing has to be scored.
+    # `x & (x - 1)` is 0 if at most one bit is set. A single candidate does not have to be scored.
     if not all_candidates & (all_candidates - 1):
         return []
     rankings = []

@@ -5,7 +5,7 @@ has to work with any login shell, with login banners, and with sudo's password p
 
 1. The login shell gets a fixed command, which starts sh, through sudo if necessary.
 2. If sudo needs a password, it prints the marker PROMPT. A password is sent only in answer to that.
-3. That sh prints the marker READY to standard output and standard error, and reads one line.
+3. The sh of step 1 prints the marker READY to standard output and standard error, and reads one line.
 4. The line contains the script and its arguments. The rest of standard input belongs to the script.
 5. After the script, sh prints the marker _DONE to both streams, with the exit code on standard output.
 

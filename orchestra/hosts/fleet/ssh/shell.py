@@ -192,10 +192,10 @@ class RemoteShell:
         self._passwords = passwords
         # The sudo password that this host has accepted, if it needs one.
         self._password: str | None = None
-        # The passwords that this host has refused, one entry for each try.
+        # The passwords that this host has refused. One that the user types again is listed again.
         self._refused: list[str] = []
         self._sessions = asyncio.Semaphore(_SESSIONS_MAX)
-        # Is held while passwords are tried.
+        # Held while passwords are tried.
         self._password_lock = asyncio.Lock()
 
     async def run(
@@ -257,6 +257,7 @@ class RemoteShell:
                     pass
                 else:
                     self._password = password
+                    # Other hosts that need a password may then try this one without prompting.
                     passwords.record_accepted(password)
                     return process
             self._refused.append(password)
@@ -362,6 +363,7 @@ class SshPool:
 
     def shell(self, host: InventoryHost) -> RemoteShell:
         """Returns a host's shell. Hosts with the same user, target, port and ssh options share one."""
+        # `str(host)` is [user@]target[:port].
         key = (str(host), *host.ssh_options)
         if key not in self._shells:
             connection = _Connection(

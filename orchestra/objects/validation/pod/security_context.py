@@ -16,6 +16,7 @@ from orchestra.pb import core
 # The highest user or group ID that Kubernetes accepts.
 ID_MAX = 2**31 - 1
 _PROFILE_TYPES = ("Localhost", "RuntimeDefault", "Unconfined")
+# The longest name of an AppArmor profile.
 _PROFILE_BYTES_MAX = 4095
 # The supported values of each policy field in a pod's security context.
 _POLICIES = {
