@@ -34,8 +34,9 @@ class Command(NamedTuple):
     # Whether the arguments after `--` are a command to run in a container. Otherwise they are ordinary
     # arguments.
     takes_command: bool = False
-    # Returns whether to try this invocation with a blocking API client first, which saves the time to import
-    # asyncio. It is true for short reads such as `get pods`, and also for a non-interactive `exec`.
+    # Returns whether to try this invocation with a blocking API client, which saves the time to import
+    # asyncio. If that client cannot handle it, the command starts over with the asyncio client. Despite the
+    # name, it is true not only for short reads such as `get pods`, but also for a non-interactive `exec`.
     is_short_read: Callable[[Session], bool] | None = None
 
     def help(self) -> str:
@@ -72,7 +73,7 @@ def _flag_help(flags: Sequence[Flag]) -> str:
             # The value is a number of seconds.
             shown = f"{default:g}s"
         elif flag.type in ("list", "array"):
-            # A flag of either type may be repeated. Its default is an empty list.
+            # Both types may be repeated, and a "list" is also split at commas.
             shown = "[]"
         else:
             shown = repr(default) if isinstance(default, str) else str(default)

@@ -1,9 +1,9 @@
 """Transfers leadership away from a master (a control plane server) that no node can reach directly.
 
-The leader is the elected master that runs the controllers. Each node's agent (its kubelet) keeps a connection
-to it, called a session. An agent that cannot reach the leader connects to another master, which relays its
-session. If every session is relayed, the leader hands over to one of the relaying masters. If there are no
-sessions at all, it remains the leader. `control_plane.py` runs this check at the leader.
+The leader of the masters' Raft group also runs the controllers. Each node's agent (its kubelet) keeps a
+connection to it, called a session. An agent that cannot reach the leader connects to another master, which
+relays its session. If every session is relayed, the leader hands over to one of the relaying masters. If
+there are no sessions at all, it remains the leader. `control_plane.py` runs this check at the leader.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ log = get_logger("master")
 async def transfer_when_unreachable(hub: AgentHub, members: Members) -> None:
     """Checks periodically whether all sessions are relayed, and then transfers leadership. Never returns.
 
-    `hub` is the server of the agents' sessions. `members` manages the masters' Raft group.
+    `hub` tracks the agents' sessions with this master. `members` manages the masters' Raft group.
     """
     checks = 0
     while True:

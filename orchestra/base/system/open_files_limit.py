@@ -7,7 +7,10 @@ _OPEN_MAX = 10_240
 
 
 def raise_open_files_limit() -> None:
-    """Raises the soft limit, often 1,024, to the hard limit. If the kernel refuses, nothing changes."""
+    """Raises the soft limit to the hard limit, or to at least _OPEN_MAX if the hard limit is infinite.
+
+    If the kernel refuses, nothing changes.
+    """
     # Windows has neither the module nor such a limit.
     with contextlib.suppress(ImportError, ValueError, OSError):
         import resource

@@ -22,7 +22,8 @@ SYSTEM_NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.g
 O_BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 STANDARD_INPUT_PATH: Final = "/dev/stdin"
 
-# Messages for Windows' socket error codes, which `os.strerror` does not know. Source: winerror.h.
+# Messages for Windows' socket error codes, which `os.strerror` does not know. Some errors have both a Win32
+# code and a Winsock code (10000 and above). Source: winerror.h.
 _SOCKET_ERRORS: Final = {
     **dict.fromkeys((1225, 10061), "Connection refused"),
     **dict.fromkeys((1231, 10051), "Network is unreachable"),

@@ -64,7 +64,7 @@ class NodeShape:
         return bool(taints or labels)
 
     def missing_restricted_labels(self, node: core.Node) -> dict[str, str]:
-        """Returns the labels of this shape that a node lacks, and that only an administrator may set."""
+        """Returns the restricted labels of this shape that a node lacks."""
         return {
             key: value
             for key, value in self.labels.items()
@@ -76,8 +76,8 @@ class NodeShape:
 
         The autoscaler simulates scheduling on it, to see whether pending pods would fit.
 
-        `example` is a working node of the shape. Its labels and status take precedence over the shape's own
-        values, so that a mistake in the file does not cause one useless node after another to be requested.
+        `example` is a real, Ready node of the shape. Its labels and status override the shape's own values,
+        so that a mistake in the file does not cause one useless node after another to be requested.
         """
         node = core.Node()
         if example is None:
@@ -94,7 +94,7 @@ class NodeShape:
             node.status.CopyFrom(example.status)
         node.metadata.name = name
         node.metadata.labels.update({SHAPE_LABEL: self.name, _HOSTNAME: name})
-        # `apply_to` skips restricted labels. Assume that the provider will add them to the real Node.
+        # `apply_to` skips restricted labels. On the real Node, the provider is expected to set them.
         node.metadata.labels.update(self.missing_restricted_labels(node))
         self.apply_to(node)
         return node
@@ -194,9 +194,9 @@ def _checked_resources(values: dict[str, str]) -> dict[str, str]:
 
 def _checked_labels(values: dict[str, str]) -> dict[str, str]:
     for key, value in values.items():
-        # Each check returns an error message, or None. The last one rejects the keys that a node's agent may
-        # not be configured with: orchestra.dev/proxy and node-restriction.kubernetes.io/*. It accepts all
-        # other restricted labels, such as node-role.kubernetes.io/worker.
+        # Each check returns an error message, or None. The last one rejects only orchestra.dev/proxy and
+        # node-restriction.kubernetes.io/*, with which a compromised node could attract sensitive pods. So a
+        # shape may have other restricted labels, such as node-role.kubernetes.io/worker.
         if (
             problem := names.qualified_name(key)
             or names.label_value(value)

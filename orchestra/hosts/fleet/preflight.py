@@ -6,9 +6,9 @@ doctor` uses too. The results are "findings": a problem with its remedy. A host'
 (control plane) and "agent" (node). The "inventory" is the user's file that lists the hosts. A
 `MachinePurpose` has a host's roles and their command-line flags, which determine its ports and folders.
 
-A "path" (`ProbePath`) is one connection to test: from a `source` host to a `port` of a `target` host. A
-`RolePort` is the protocol and number of a port on which a role listens. A master serves the API at
-`api_port`, and reaches other masters at `peer_port`. The pod network uses the UDP port VXLAN_PORT.
+A "path" (`ProbePath`) is one connection to test: from a `source` host to a `port` of a `target` host. That
+port is a `RolePort`, which has a protocol and a number. So is VXLAN_PORT, the UDP port of the pod network. A
+master serves the API at `api_port`, and other masters reach it at `peer_port`.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
 
 # The free disk space that installing Orchestra needs.
-_RELEASE_BYTES: Final = 150 * MIB
+_INSTALL_BYTES: Final = 150 * MIB
 # The oldest Python that runs the program `probe.py`.
 _PROBE_PYTHON_MIN: Final = (3, 6)
 
@@ -60,7 +60,7 @@ class CandidateHost:
     name: str
     address: str
     roles: frozenset[str]
-    # The roles that the host has already.
+    # The roles whose daemons are installed on the host already.
     installed: frozenset[str] = frozenset()
 
 
@@ -123,9 +123,9 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
         )
     disk = facts.disks.get(INSTALL_DIR)
     if disk is None or host.purpose.installed:
-        # The disk is unknown, or some role of Orchestra is installed on it already.
+        # The disk is unknown, or Orchestra is already installed on this host.
         return
-    if finding := unwritable_disk_finding(disk, needed_bytes=_RELEASE_BYTES):
+    if finding := unwritable_disk_finding(disk, needed_bytes=_INSTALL_BYTES):
         yield finding
     if "noexec" in disk.options:
         problem = f"no program can run from {INSTALL_DIR}"
@@ -207,6 +207,7 @@ class _PortTest:
 
     async def _stop(self, index: int) -> None:
         has_received = await self._run_probe(index, "stop", None)
+        # `has_received` is whether the listener got any UDP datagram of this test.
         if has_received is None:
             # Either the listener had already exited after its time limit, or `_run_probe` has failed. In the
             # second case, `_untested` already has the error, and keeps it.

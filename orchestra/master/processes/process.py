@@ -28,16 +28,17 @@ from orchestra.master.processes.shared_state import EXCHANGE_SECONDS
 from orchestra.security.auth.limits import Charges
 
 # A child that has not answered for one second gets no new connections. The parent counts exchange intervals
-# instead of reading a clock, because it may have been paused itself.
+# instead of reading a clock, so that a stall of the parent itself does not count as the child's silence.
 _BUSY_INTERVALS: Final = round(1 / EXCHANGE_SECONDS)
 # A child that has not answered for this long is killed.
 HUNG_SECONDS: Final = 15
+# How long a child gets to stop gracefully before it is killed.
 _STOP_SECONDS: Final = 3.0
 # Prefixes of environment variables that a child does not inherit. They configure the master, and some are
 # secrets. The child gets its settings over the link.
 _NOT_INHERITED: Final = ("ORCHESTRA_MASTER_", "ORCHESTRA_JOIN", "ORCHESTRA_ETCD_PASSWORD")
-# The socket buffer for connections that are being handed over. The kernel may limit it further.
-_QUEUE_BYTES: Final = 4 << 20
+# The buffer of the socket that passes client connections to the child. The kernel may limit it further.
+_SEND_BUFFER_BYTES: Final = 4 << 20
 
 
 class ChildProcess:
@@ -115,7 +116,7 @@ async def run_child(name: str, link: ProcessLink, revision_descriptor: int) -> A
         parent_ends.enter_context(connections)
         child_ends.enter_context(their_connections)
         connections.setblocking(False)
-        connections.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _QUEUE_BYTES)
+        connections.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_BYTES)
         await asyncio.get_running_loop().create_unix_connection(lambda: link, sock=calls)
         parent_ends.callback(link.close)
         descriptors = their_calls.fileno(), their_connections.fileno(), revision_descriptor

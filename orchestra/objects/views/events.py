@@ -40,8 +40,9 @@ class EventsView(View[core.Event, events.Event]):
     That API requires an eventTime, which events written through the core group usually lack. Kubernetes
     serves it as null, and Kubernetes' Python client then rejects the whole list. So this view serves the time
     of the first occurrence in place of a missing eventTime, and drops it again when the event is written
-    back. It does so only for *legacy* events, those that lack `action` or `reportingInstance`. An event with
-    a real eventTime must have both fields, so the substitute is never mistaken for a real one.
+    back. It does so only for *legacy* events, those that lack `action` or `reportingInstance`. The REST API
+    rejects an event that has a real eventTime but lacks one of these fields (see `strategies/event.py`). That
+    is how the substitute is told from a real eventTime.
     """
 
     # The view's protobuf message, and the descriptions of its fields for `explain` and OpenAPI.

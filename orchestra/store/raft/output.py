@@ -7,7 +7,7 @@ Section numbers refer to Ongaro's Raft thesis.
 `state.py` documents the fields of `RaftState`. These are the less obvious ones:
 
     node               this member's id
-    is_alone           whether the cluster has only this member
+    is_alone           whether this is the only member in the log's newest configuration, durable or not
     is_vote_unsaved    whether the term or the vote is not durable yet
     saved_hard_state   the term, vote and commit index that are on this member's disk
     log.durable        the index of the last entry on this member's disk
@@ -110,6 +110,7 @@ def make_ready(state: RaftState) -> Ready | None:
 def _entries_to_apply(state: RaftState) -> list[Entry]:
     log = state.log
     if log.commit > log.applied and state.pending_snapshot is None:
+        # The entries from `applied + 1` through `commit`, or as many of them as fit in `apply_bytes_max`.
         return log.slice(log.applied + 1, state.settings.apply_bytes_max, log.commit)
     return []
 
@@ -125,7 +126,7 @@ def split_off_interim_work(state: RaftState, ready: Ready) -> Ready:
 
 
 def make_interim_ready(state: RaftState) -> Ready | None:
-    """Collects the work that relies on no write of this member, for `RaftCore.interim_ready`.
+    """Collects the work that need not wait for this member's disk, for `RaftCore.interim_ready`.
 
     A committed entry is durable on a majority, so it may be applied before it is durable here (thesis
     §10.2.1).
@@ -230,6 +231,7 @@ def discard_unpersisted(state: RaftState, ready: Ready) -> bool:
         and log.durable >= state.term_start_index
     ):
         return False
+    # This must also be the only member in the configuration that applies once the entries are discarded.
     if log.configuration_at(log.durable).all_members != {state.node}:
         return False
     state.uncommitted_bytes = 0

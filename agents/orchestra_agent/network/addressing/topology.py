@@ -2,7 +2,8 @@
 
 A master (a control-plane server) streams updates to the agent (the node's daemon, like the kubelet). In the
 protocol, one update is an `Order`, a batch of them is an `Orders` message, and `wire.NodeNetwork` describes
-one node. Each connection to a master begins with a snapshot, which can span several batches. The agent passes
+one node. Each connection to a master begins with a snapshot, which can span several batches. It has either
+the whole topology or, if it is marked `resumed`, only the changes since the last connection. The agent passes
 all batches to `Topology.handle`. This module does no I/O.
 """
 
@@ -46,8 +47,8 @@ class Topology:
                 return False
             updates = self._snapshot
             self._snapshot = None
-            # A `resumed` snapshot has only the changes since the last connection. Any other replaces all
-            # nodes, unless it has no network updates, as when the master runs version 0.3.0.
+            # A snapshot of the whole topology replaces all nodes. They are kept if it has no network updates
+            # at all, as when the master runs version 0.3.0.
             if updates and not batch.resumed:
                 self.nodes.clear()
                 self.ready_nodes.clear()

@@ -37,8 +37,8 @@ class Packet(NamedTuple):
     source_port: int
     # In bytes.
     size: int
-    # Whether it arrived on a network device, as opposed to being sent by a program on the node. Only such a
-    # packet can be from a client outside the cluster.
+    # Whether it arrived on a network device, as opposed to being sent by a program on the node.
+    # `packet_holder.py` uses this, with `source`, to recognize clients outside the cluster.
     is_forwarded: bool
 
 

@@ -158,12 +158,13 @@ def _restore(state: object, data: Mapping[str, object], attributes: Container[st
 
 
 def machine_from_status(
-    pod: core.Pod, backoff: BackoffPlan, now_ns: int, lost: UnknownExit = SPAWNER_LOST
+    pod: core.Pod, backoff: BackoffPlan, now_ns: int, unknown_exit: UnknownExit = SPAWNER_LOST
 ) -> PodMachine | None:
     """Rebuilds a state machine from the status of a pod whose containers are gone, as after a reboot.
 
-    Returns None if the pod has never run. `lost` is the exit status to record for containers that were
-    running. The default says that they were killed because the spawner died.
+    Returns None if the pod has never run. The real exit status of the containers that were running is
+    unknown, so `unknown_exit` is recorded instead. By default it says that they were killed because the
+    spawner died. A caller that knows of another cause passes that.
     """
     pod_status = pod.status
     statuses = (
@@ -191,8 +192,8 @@ def machine_from_status(
     # CLOSED is the stage of a pod that has ended, and is only kept until it is deleted.
     state.stage = Stage.CLOSED if is_finished else Stage.RUNNING
     state.failure = (pod_status.reason, pod_status.message) if is_finished and pod_status.reason else None
-    # No container has survived, so this ends those marked as RUNNING above, with the exit status `lost`.
-    machine.mark_containers_lost(now_ns, lost)
+    # No container has survived, so this ends those marked as RUNNING above.
+    machine.mark_containers_lost(now_ns, unknown_exit)
     return machine
 
 

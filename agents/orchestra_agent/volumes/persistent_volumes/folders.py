@@ -50,12 +50,15 @@ class DiskFolders:
         self._data_dir = data_dir.absolute()
         # DATA_DIR_MODE is 0o711: any user may pass through the directory, but may not list it.
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
-        # These locks limit this class to two threads, so that many volumes cannot exhaust the thread pool.
+        # At most one `provide` and one `erase` run at once, so that they cannot exhaust the thread pool.
         self._providing = asyncio.Lock()
         self._erasing = asyncio.Lock()
 
     async def provide(self, volume: storage.PersistentVolume) -> bool:
-        """Makes a new volume's folder and sets its size. Returns whether a quota enforces the size."""
+        """Creates a volume's home if the volume is new, and tries to limit `data` to the volume's capacity.
+
+        Returns whether a file system quota enforces that limit.
+        """
         async with self._providing:
             return await asyncio.to_thread(self._provide, volume)
 
@@ -71,7 +74,6 @@ class DiskFolders:
             self._make(self._data_dir / volumes.home_of(volume))
         data = existing_data(self._data_dir, volume)
         data.parent.chmod(self._home_mode)
-        # This sets a project quota, if the file system and the agent's privileges allow one.
         return limit_folder(data, volumes.storage_bytes(volume.spec.capacity))
 
     def _make(self, home: Path) -> None:

@@ -3,8 +3,9 @@
 The node agent's `pod_volumes.py` calls it, and writes the result with `atomic_writer.py`. "The master" is the
 control plane, which sends the node the ConfigMaps and Secrets that its pods refer to.
 
-A file's owner comes from the Kubernetes fields `user` (of an item or a projection) and `defaultUser` (of the
-volume), which are uids. A parameter `default` is an empty file with the volume's default mode and owner.
+A file's owner, a Unix user ID, comes from the pod spec: from the field `user` of an item or a projection, or
+else from the volume's `defaultUser`. Several functions take a `default`, which is a `VolumeFile` without data
+that carries the volume's default mode and owner.
 
 Source: Kubernetes, "Projected Volumes", "Downward API".
 """

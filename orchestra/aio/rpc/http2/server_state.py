@@ -53,7 +53,6 @@ class ServerState:
         response_bytes_max: int,
         web: HttpHandler | None = None,
     ) -> None:
-        # The gRPC methods that the server offers.
         self.methods = methods
         # The handler for requests that are not gRPC calls, if the server has one.
         self.web = web
@@ -63,6 +62,7 @@ class ServerState:
         self.limits = limits
         # The settings of the HTTP/2 pings that detect a dead client.
         self.keepalive = keepalive
+        # A soft limit on the running calls of all connections together: see `can_accept_call`.
         self.calls_max = calls_max
         self.request_bytes_max = request_bytes_max
         # A negative limit means none. gRPC's length prefix cannot express 4 GiB anyway.
@@ -111,7 +111,7 @@ class ServerState:
         return len(connection.streams) * len(self.connections) <= self.calls_max
 
     async def stop(self, grace_seconds: float) -> None:
-        """Refuses new calls, and ends the calls that still run after `grace_seconds`."""
+        """Asks clients to start no more calls, and fails the calls that still run after `grace_seconds`."""
         self.stopping = True
         self._draining = set(self.connections)
         for connection in tuple(self.connections):

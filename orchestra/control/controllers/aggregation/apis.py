@@ -34,9 +34,9 @@ from orchestra.store.objects.extension_client import aggregated_server, routine_
 
 log = get_logger("controllers.aggregation")
 
-# This annotation of an APIService lists the namespaced resources of its server. It is absent if the server
-# has none, or has never answered a check. The deletion of a namespace waits only for servers that have the
-# annotation. It is stored in the API so that it survives a master's restart while the server is down.
+# The module `availability` writes the namespaced resources of an APIService's server into this annotation. It
+# is absent if the server has none, or has never responded. A namespace's deletion waits only for servers that
+# have the annotation. It is stored in the API so that a master that restarts during an outage still has it.
 NAMESPACED_RESOURCES_ANNOTATION: Final = "orchestra.dev/namespaced-resources"
 # The most kinds of one server that are watched, since each watch takes a connection. Objects of further kinds
 # are not garbage collected, but they are still deleted with their namespace.
@@ -155,11 +155,11 @@ class AggregatedApis:
         """Deletes all objects of a namespace from aggregated servers.
 
         An aggregated server may itself run in the namespace, and stops when the namespace's pods are deleted.
-        So the namespace controller calls this with `from_servers_in_namespace` before it deletes the pods.
-        That selects only the servers whose Service is in the namespace. False selects all the others.
+        So before the namespace controller deletes the pods, it passes `from_servers_in_namespace=True`, which
+        selects only the servers whose Service is in the namespace. False selects all the other servers.
         """
         result = NamespaceDeletionResult({}, [], [])
-        # The group and the plural of each handled resource, which may be served in several versions.
+        # The group and the plural of each handled resource. Its other versions are skipped.
         seen = set[tuple[str, str]]()
         for api in self._aggregated_api_services():
             is_in_namespace = api.spec.service.namespace == namespace
@@ -288,6 +288,7 @@ class AggregatedApis:
         if (old := self._put(kind, key, new)) == new:
             return
         if old is not None and new is not None and old.metadata.uid != new.metadata.uid:
+            # The object was deleted, and a new one has taken its name.
             self.on_change(old, None)
             old = None
         self.on_change(old, new)

@@ -1,8 +1,8 @@
 """Runs a controller: worker tasks take keys from its queue, reconcile them, and retry failures.
 
 `manager.ControllerGroup` wraps each reconciler in a `Controller`. Only one elected master, the leader, runs
-the controllers. A standby master calls `pause` and `prepare` in advance, so that `run` has little left to do
-when that master is elected.
+the controllers. A standby master has no workers, but fills its queues in advance (see `pause` and `prepare`),
+so that `run` has little left to do when that master is elected.
 
 A *cooldown* is a time after a reconcile during which the same key is not reconciled again.
 
@@ -68,12 +68,12 @@ class Controller(Generic[K]):
     `run_workers` starts another worker. The waiting one finishes its reconcile and then exits. This is not
     done if `workers` is 1, so that the reconciles of such a controller never overlap.
 
-    If `run` crashes, the manager calls it again. The queue survives that, and each `run` reconciles every key
+    If `run` crashes, it is called again. The queue survives that, and each `run` reconciles every key
     of the reconciler's `all_keys()`.
 
-    After a successful reconcile, the cooldown is the larger of two values: the controller's minimum, which
-    the function `cooldown_ns` returns, and the field `cooldown_ns` of the reconciler's result. If that result
-    asks for an immediate requeue, the minimum does not apply.
+    After a successful reconcile, the cooldown is the field `cooldown_ns` of the reconciler's result, but at
+    least what the constructor's argument `cooldown_ns` returns at that time. That minimum does not apply if
+    the result asks for an immediate requeue.
     """
 
     def __init__(

@@ -18,6 +18,7 @@ from orchestra.objects.validation.violations import FieldErrors
 
 # The values that the field `reason` of a rule in x-kubernetes-validations may have.
 _REASONS: Final = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired")
+# Keywords of JSON Schema that a CustomResourceDefinition may not use.
 _UNSUPPORTED: Final = frozenset(
     ("id", "$schema", "$ref", "additionalItems", "patternProperties", "definitions", "dependencies")
 )
@@ -46,6 +47,7 @@ def _is_json(raw: bytes) -> bool:
         level = [large_json.loads(raw or b"null")]
     except (ValueError, RecursionError):
         return False
+    # A breadth-first walk: `level` has all values at one depth of nesting.
     for _ in range(DEPTH_MAX + 1):
         if any(type(value) is float and not math.isfinite(value) for value in level):
             return False

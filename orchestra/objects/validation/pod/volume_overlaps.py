@@ -72,6 +72,6 @@ def _overlaps(files: Iterable[_File]) -> Iterator[tuple[_File, _File]]:
         for entry in files_by_path[path]:
             for ancestor in ancestors:
                 for ancestor_entry in files_by_path[ancestor]:
-                    # Two files with the same path would otherwise be reported in both orders.
+                    # Entries compare by position. A pair with equal paths is reported once, not twice.
                     if ancestor != path or ancestor_entry < entry:
                         yield max(entry, ancestor_entry)[1], min(entry, ancestor_entry)[1]

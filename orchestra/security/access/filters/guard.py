@@ -63,7 +63,8 @@ log = get_logger("access")
 
 # The rules for the services that every RpcServer adds, by the prefix of the method's path.
 _BUILT_IN_RULES: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_user}
-# The number of distinct rights that one stream may use.
+# A stream's handler may `require` further rights while it runs. They are all remembered for `recheck`, so
+# their number is limited.
 _RIGHTS_MAX: Final = 16384
 _WARNING_CHARS_MAX: Final = 4096
 # Limits on the annotations of one audit record.
@@ -77,7 +78,8 @@ Classify = Callable[[User, Attributes], FlowClass]
 TOKEN_PROTOCOL: Final = "base64url.bearer.authorization.k8s.io."
 # The audit log gets at most this much of a request's URL.
 _TARGET_CHARS_MAX: Final = 500
-# How long a request for a public path, such as a health probe, waits for its credentials to be checked.
+# How long a request for a path that needs no authentication, such as a health probe, waits for its
+# credentials to be checked.
 _PUBLIC_SECONDS: Final = 0.2
 
 
@@ -169,8 +171,8 @@ async def run_guarded(
         if caller.is_exempt:
             for attributes in access_rule(request):
                 call.audit_allowed(attributes)
-            # Flow control gives a client more of the event loop's time while no other client is active. This
-            # call bypasses flow control, but needs the loop too, so it must count as another client.
+            # Flow control gives a client more of the event loop's time while no other client is active.
+            # `note_exempt` makes this call, which bypasses flow control, count as another active client.
             gate.flows.pacing.note_exempt(time.monotonic())
             if classify is not None:
                 # Called for a side effect: in the REST API, it sets the response headers that name the
@@ -242,7 +244,8 @@ class _GuardedCall(Caller):
         self._verb = ""
         # The right that the audit record names when a unary call ends. With None, no record is written then.
         self.audited: Attributes | None = None
-        # Whether the call has got past the per-user rate limit and flow control.
+        # Whether the call has got past the per-user rate limit and flow control. If not, a TooManyRequests
+        # error comes from one of those two, and `run_guarded` may delay the response.
         self.is_served = caller.is_exempt
 
     @property
@@ -307,8 +310,8 @@ class _GuardedCall(Caller):
 
     async def _check(self, user: User, attributes: Attributes) -> None:
         if not await self._gate.allows(user, attributes):
-            # Audit the denial instead of the call. `denials` raises above a per-user rate, which skips the
-            # record, so that a flood of denials cannot push older records out of the log.
+            # Audit the denial instead of the call. `gate.denials` is a per-user rate limiter. Above its rate
+            # it raises, which skips the record, so that a flood of denials cannot crowd out other records.
             self.audited = None
             with contextlib.suppress(TooManyRequests):
                 self._gate.denials.count_request(User(self._caller.identity.user.name), time.monotonic())
@@ -333,6 +336,7 @@ class _GuardedCall(Caller):
         if not self._gate.audit.wants(attributes):
             return
         if self._stream_rights is not None:
+            # The status code is empty because the stream has not ended yet.
             self.record(attributes, code="")
         elif self.audited is None:
             self.audited = attributes
@@ -397,7 +401,8 @@ class _GuardedCall(Caller):
         user = self._caller.identity.user
         if user.node and self.depends_on_objects:
             # The agent opens a stream for each `kubectl logs` or `kubectl exec`, so `usage` gives a node a
-            # higher limit. Its watches are counted under a made-up user name, which gets the ordinary limit.
+            # higher limit. Here the stream needs other rights than CONNECT_AGENT, as a watch does. It is
+            # counted under a made-up user name, which gets the ordinary limit.
             user = User(f"{user.name} (watches)")
         usage.open_stream(user)
         return lambda: usage.close_stream(user)

@@ -67,7 +67,8 @@ class EtcdLogin:
             except CallError as error:
                 if error.details != _NOT_ENABLED:
                     raise
-                # No token is needed. Once authentication is enabled, calls are rejected and this runs again.
+                # No token is needed. If authentication is enabled later, etcd rejects a call with one of the
+                # _STALE errors, which triggers a new login.
                 self._token = ()
             else:
                 self._token = (("token", answer.token),)

@@ -66,9 +66,9 @@ MASTER_SOCKET: Final = "unix@../sockets/master"
 STAMP_KEY: Final = "/stamp"
 # The limit on worker processes from before a reload that are still finishing their requests.
 OLD_WORKERS_MAX: Final = 16
-# A backend that leads back to a proxy would cause a loop that uses up all connections. So each time that a
-# request returns to a proxy (it has x-real-ip already), a _HOP_HEADER is added. A request with more than
-# _HOPS_MAX of them is refused.
+# A backend that leads back to the proxy of this or another node would cause a loop that uses up all
+# connections. So a _HOP_HEADER is added to each request that has passed a proxy before (it has x-real-ip). A
+# request with more than _HOPS_MAX of them is refused.
 # An old worker (from before a reload) adds no such header. It forwards requests to the newest worker through
 # a Unix socket. Just after the reload both workers accept on that socket, so the old one may receive the same
 # request several times although no route has a loop.
@@ -161,8 +161,8 @@ def global_sections(version: Version) -> str:
 
 def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
     yield global_sections(version)
-    # Each of `state.steps` has the configuration lines of a chain, or an ACL definition, or no lines. This
-    # groups them by frontend and level.
+    # Each of `state.steps` has the lines of a chain or of an ACL. A step without lines only makes the
+    # frontend look requests up at its level. This groups the lines by frontend and level.
     steps: dict[str, dict[int, list[str]]] = {front: {} for front in state.frontends}
     for front, level, lines in sorted(state.steps):
         steps[front].setdefault(level, []).append(lines)
@@ -170,7 +170,7 @@ def _configuration(state: ProxyState, version: Version) -> Iterator[str]:
         yield from _frontend(front, frontend, steps[front])
         yield from _newest_worker_backends(front)
     yield from _released_frontend()
-    # `slots` has the backends that routes use. `rules` are the lines of a backend without its servers.
+    # `slots` has the backends other than unused spares. `rules` are a backend's lines without its servers.
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
@@ -315,9 +315,9 @@ def _released_frontend() -> Iterator[str]:
 def _newest_worker_backends(front: str) -> Iterator[str]:
     """Yields the backends through which an old worker passes requests to the newest worker.
 
-    After a reload, an old worker may still get one more request on each idle connection, but it no longer
-    receives changes of its servers. Passing the requests on ensures that its outdated routes and endpoints
-    are never used.
+    After a reload, an old worker may still get a request on a client's idle keep-alive connection, but it no
+    longer receives changes of its servers. Passing such requests on ensures that its outdated routes and
+    endpoints are never used.
     """
     for name, protocol in ((f"b{front}", ""), (f"b{front}.h2", " proto h2")):
         server = f"server newest unix@../sockets/{front} send-proxy-v2{protocol}"

@@ -20,7 +20,7 @@ from orchestra_agent.runtime.spawner.server.poller import Poller
 
 
 class StaleMounts:
-    """Watches the node agent's mount table, which is the node's."""
+    """Watches the mount table of the node agent (our kubelet), which sees the mounts of the node itself."""
 
     def __init__(self, poller: Poller) -> None:
         self._poller = poller
@@ -30,8 +30,9 @@ class StaleMounts:
     def follow(self, agent: str, rootfs: NodeRootfs, preforked: PreforkedProcesses) -> None:
         """Begins to watch. Raises: OSError.
 
-        `agent` is the agent's directory in /proc. `rootfs` provides the node's files to containers that have
-        no image. Its `host_mounts` lists the mount points that they see, and `read_mounts` updates that list.
+        `agent` is the agent's directory in /proc. A container may run one of the node's programs instead of
+        an image, and `rootfs` then provides it with the node's files. `rootfs.host_mounts` lists the mount
+        points that such containers see, and `rootfs.read_mounts` updates that list.
         """
 
         def changed() -> None:

@@ -1,7 +1,7 @@
 """The inputs of a HorizontalPodAutoscaler's decision, which the controller gathers and `decision.plan` reads.
 
 The node agents (Orchestra's kubelets) measure CPU and memory. Custom and external metrics come from
-*adapters*, aggregated API servers such as prometheus-adapter. Times are monotonic, except for `wall_ns`.
+*adapters*, aggregated API servers such as prometheus-adapter.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,7 +16,7 @@ from orchestra.pb import autoscaling_v2 as v2
 class PodUsage(NamedTuple):
     """An agent's measurement of a pod's CPU and memory usage."""
 
-    # The start and the length of the window over which the CPU usage is averaged.
+    # The start (on the monotonic clock) and the length of the window over which the CPU usage is averaged.
     began_ns: int
     window_ns: int
     # By container name: (CPU in millicores, memory in bytes).
@@ -26,7 +26,7 @@ class PodUsage(NamedTuple):
 class MetricReading(NamedTuple):
     """An adapter's response for one metric."""
 
-    # When the request was sent. It counts as the time of the measurement.
+    # When the request was sent, on the monotonic clock. It counts as the time of the measurement.
     asked_ns: int
     # For each item: (name of the measured object, such as a pod, and the metric's value in thousandths).
     items: Sequence[tuple[str, int]] = ()
@@ -53,8 +53,8 @@ class AutoscalerObserved:
     readings: Mapping[int, MetricReading] = field(default_factory=dict)
     # The names of the other autoscalers that select some of the pods.
     overlapping_autoscalers: Sequence[str] = ()
-    # Whether the target is at zero replicas because its Services were idle. A separate controller, which
-    # Kubernetes lacks, scales such workloads down, and back up when a connection arrives.
+    # Whether the target is at zero replicas because its Services were idle (Orchestra's scale-to-zero
+    # feature). This only selects the status message that explains why the autoscaler is inactive.
     is_asleep: bool = False
 
 
