@@ -23,7 +23,7 @@ _loops_with_pending_release: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 def use_one_malloc_arena() -> None:
     """Makes threads that start later allocate from glibc's main arena.
 
-    glibc permanently keeps up to 64 MB of free memory in each other arena.
+    Each other arena can hold up to 64 MB of free memory that glibc never returns to the system.
     """
     import ctypes
 

@@ -20,7 +20,7 @@ _CONTAINERS: Final = (dict, list, tuple)
 
 
 def _is_on_event_loop() -> bool:
-    """Whether the caller is outside a worker thread. The Python code would then block the loop too."""
+    """Whether the caller is on the event loop, which the slower Python code would only block longer."""
     # Only worker threads set this context variable. Its value does not matter here.
     return YIELD_HOOK.get() is None
 
@@ -47,6 +47,7 @@ class _InterruptibleDecoder(json.JSONDecoder):
 
 
 def _ascii_only(parse: Callable[[str], Any]) -> Callable[[str], Any]:
+    """Wraps a number parser so that it raises UnicodeEncodeError, a ValueError, for non-ASCII digits."""
     return lambda number: parse(number.encode("ascii").decode())
 
 

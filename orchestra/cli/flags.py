@@ -38,10 +38,10 @@ class Flag(NamedTuple):
     # The value if the flag appears without one (`--dry-run`). None if a value is required.
     implied_value: str | None = None
     choices: tuple[str, ...] = ()
-    # The size of a signed "int", which determines its range.
+    # The width of an "int" or "level", as a signed integer. Values outside of that range are rejected.
     bits: int = 32
     # The flags of the daemons, `orchestra master` and `orchestra agent`, can also be set in a YAML file.
-    # If this is set, that file may give a "list" as a map. With the separator "=", {a: b} is the item "a=b".
+    # With a separator, that file may give a "list" as a map: with "=", {a: b} stands for the item "a=b".
     pair_separator: str = ""
     # Validates a value from that YAML file or from an environment variable. Raises: ValueError, UsageError.
     # It must not inspect the local machine (its paths, say), because the file may be meant for another one.
@@ -365,9 +365,9 @@ METRICS_LISTEN = Flag(
 )
 # The remaining flags are for `orchestra master`, and for `orchestra up`, which runs a whole cluster on this
 # machine.
+# Despite its name, --node-lease is only a timeout, and not a Lease object.
 NODE_LEASE = Flag(
     "node-lease",
-    # Despite the flag's name, this is only a timeout, not a Lease object.
     "How long a node may have no contact with a master before it stops its StatefulSet pods. They are "
     "replaced only after that, so that none runs on two nodes at once. In a cluster of more than 1,000 "
     "nodes, this time is automatically extended by up to 90 seconds.",
@@ -379,6 +379,7 @@ NODE_EVICTION_GRACE = Flag(
     "How long to wait, after a node's agent has disconnected, before replacing the node's pods.",
     type="duration",
     # In seconds. Orchestra deliberately reacts much sooner than Kubernetes, which waits for minutes.
+    # StatefulSet pods also wait for --node-lease.
     default=0.4,
 )
 INSECURE = Flag(

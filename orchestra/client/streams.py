@@ -2,8 +2,8 @@
 
 A master is an API server. It relays a container's log from the agent (Orchestra's kubelet) of the pod's node.
 A revision is a resourceVersion as a number. An `api.Object`, or envelope, is a protobuf oneof that holds an
-object of any kind. `unwrap` returns that object as it is, and `from_envelope` returns it in the type that the
-caller has asked for.
+object of any kind. `unwrap` returns that object as it is. `from_envelope` does too, except that it converts a
+custom resource to a dictionary or a parsed object.
 
 An `Endpoint` is the gRPC channel to one master. `Connection.fail_over` makes new calls go to the next master.
 `Attempts` is the retry state of one call. With `limited=True`, its `wait_for_retry` returns False once the
@@ -51,7 +51,7 @@ class Stream:
         self._closed = False
 
     def _begin(self, endpoint: Endpoint, call: Any) -> None:
-        # The endpoint counts its calls in flight.
+        # The endpoint counts its calls, so that a channel that is being replaced stays open until they end.
         endpoint.call_began()
         call.add_done_callback(endpoint.call_ended)
         self._endpoint = endpoint
@@ -64,6 +64,7 @@ class Stream:
         if self._call is not None:
             self._call.cancel()
         if self._attempts is not None:
+            # Makes a connection attempt in progress the last one.
             self._attempts.give_up()
 
     async def _wait_for_master(self, attempts: Attempts) -> Endpoint | None:
@@ -243,7 +244,8 @@ class LogStream(Stream):
     async def __anext__(self) -> bytes:
         while not self._closed:
             if self._attempts is None:
-                # The position is empty until a chunk of the log has supplied one.
+                # The position is empty until the first chunk. So only opening the log has a limit here, and
+                # `_handle_failure` limits the time for resuming it.
                 self._attempts = self._connection.attempts(limited=not self._request.options.position)
             if self._call is None:
                 endpoint = await self._wait_for_master(self._attempts)

@@ -61,16 +61,16 @@ class NodeStatus:
         # "namespaces" (NAMESPACES) if containers get Linux namespaces, or "host" if they are plain processes.
         isolation = self._runtime.isolation
         cgroups = self._runtime.cgroups
-        # A random number, stored with the spawner's files in the data directory so that it survives restarts.
+        # A random number that identifies the data directory. It is stored there, so it survives restarts.
         data_dir_id = SpawnerFiles(settings.data_dir).node_tag()
         message = wire.Register(
             name=settings.name,
             instance=instance,
-            # Says that the spawner notifies the master if this agent dies. The master waits briefly for that
-            # before it concludes that the whole machine is down.
+            # Says that the spawner notifies the master if this agent dies. So after a disconnect, the master
+            # waits briefly for that notice before it concludes that the whole machine is down.
             attended=True,
-            # The next three flags announce what this agent supports. The master may ask it to keep
-            # reporting the resource usage of certain pods, for HorizontalPodAutoscalers.
+            # The master may ask this agent to keep reporting the resource usage of certain pods, for
+            # HorizontalPodAutoscalers.
             follows_loads=True,
             # The master may send a pod's ServiceAccount token together with the pod.
             takes_tokens=True,
@@ -85,7 +85,8 @@ class NodeStatus:
             pods=pods,
             conditions=self._conditions(),
             addresses=self._addresses(),
-            # The node's current pod CIDRs, so that it gets them again if its Node object was deleted.
+            # The pod CIDRs that a master has assigned to this node before, if any. The node gets them again
+            # if its Node object was deleted.
             pod_cidrs=self._network.topology.node(settings.name).pod_cidrs,
             images=self._images(self._address.value),
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),

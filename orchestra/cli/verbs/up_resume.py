@@ -49,7 +49,8 @@ async def _supervise(
         # The machine has no HAProxy, and the cluster has had no Ingress or Gateway route that needs it.
         work.append(_provide_haproxy(cluster, haproxy))
     await first_of(stop.wait(), cluster.failed.wait(), *work)
-    # `failed` is set when too many masters (the control plane's processes) cannot be restarted.
+    # `failed` is set when so many masters (the control plane's processes) fail to start again that the rest
+    # cannot run the cluster. `start_error` returns the error that says so.
     if cluster.failed.is_set():
         raise cluster.start_error()
 

@@ -103,7 +103,7 @@ async def _resolve_arguments(session: Session) -> list[ApiObject] | str:
 
 
 def _load_manifests(session: Session) -> dict[str, list[ApiObject]]:
-    """Returns the objects of each file. Custom objects make no pods themselves, and so are left out."""
+    """Returns the objects of each file, without custom objects, whose pods the simulation cannot predict."""
     if session.arguments:
         raise UsageError("name either objects or files, not both")
     by_file = {}
@@ -138,6 +138,7 @@ async def _as_applied(session: Session, cluster: ClusterReader, obj: ApiObject) 
         if not (is_pod or is_denied(error) or isinstance(error, NotFound)):
             raise
         applied = validate_locally(obj)
+        # A pod that the server has not compared with the stored one counts as new.
         outcome = "created"
         # If the object exists, keep its uid, by which the simulation finds the pods that it owns.
         for stored in await cluster.stored(kind_of(obj), metadata.namespace):
@@ -176,8 +177,8 @@ async def _simulate_scheduling(
     results = await explain_scheduling(cluster, objects, files, may_write=True)
     for index, result in enumerate(results):
         if result.hidden and result.fits is False:
-            # The simulation is incomplete, so add what the real scheduler says about the pod that gets no
-            # node. Orchestra's scheduler records an Event that names the node that comes closest to fitting.
+            # The simulation is incomplete, so also show the real scheduler's Event about the pod that gets no
+            # node. Its message names the node that comes closest to fitting.
             pending_pod = result.answer.pod
             results[index] = replace(result, event=await nearest_node_message(session, pending_pod))
     known = {node.metadata.name for node in await cluster.stored(NODE)}

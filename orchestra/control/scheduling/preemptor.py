@@ -67,7 +67,7 @@ class Preemptor:
         # An LRU cache, by a pod's (priority, requests, host ports), of the nodes that fail the precheck.
         # `NodeReasons.current()` repeats the precheck for changed nodes, and returns {reason: failing nodes}.
         self._unhelpful: OrderedDict[Hashable, NodeReasons] = OrderedDict()
-        # `parts` selects the updates to report. The handler needs none, only creations and deletions.
+        # With NO_PART, the handler is called for creations and deletions, but not for updates.
         self._pods.subscribe(self._pod_changed, parts=NO_PART)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -110,8 +110,8 @@ class Preemptor:
             nodes = potential_nodes & ~unhelpful_nodes
             budgets_by_labels: dict[Hashable, list[policy.PodDisruptionBudget]] = {}
             occupants = partial(self._occupants, cache, priority, budgets_by_labels)
-            # The search stops after a fixed number of candidate nodes. The nominated node is tried first, so
-            # that it is not missed: the victims of this pod's earlier preemption are already leaving it.
+            # The search stops once it has found enough nodes on which preemption works. The nominated node is
+            # tried first, so that it is not missed: this pod's earlier victims are already leaving it.
             self._paused = (
                 pod_version,
                 choose_preemption_in_steps(
@@ -157,8 +157,8 @@ class Preemptor:
         """
         shapes_by_uid = cache.view.pods_on(node)
         found = []
-        # `cache.reserved` maps uid to "namespace/name" for the pods that the view has on a node, but that the
-        # informer shows as unbound. They wait for volumes, for pods they have preempted, or for the binding.
+        # `cache.reserved` maps uid to "namespace/name" for the pods that the scheduler has chosen a node for,
+        # but that the informer still shows as unbound, for example because they wait for volumes.
         keys = [cache.reserved[uid].split("/", 1) for uid in shapes_by_uid if uid in cache.reserved]
         reserved = [self._pods.get(*key) for key in keys]
         unbound = [pod for pod in reserved if pod is not None and not pod.spec.nodeName]
@@ -174,7 +174,8 @@ class Preemptor:
                 budgets_by_labels[labels] = [
                     each for each in self.budgets.list(shape.namespace) if selected_pods(each, [pod])
                 ]
-            # `cache.assumed` has the pods whose binding is being written, or has not reached the informer.
+            # `cache.assumed` has the pods whose binding is being written, or is written but has not reached
+            # the informer. They count as bound.
             is_bound = bool(pod.spec.nodeName) or uid in cache.assumed
             found.append(make_occupant(pod, shape, budgets_by_labels[labels], is_bound=is_bound))
         return found

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from orchestra.client import Client
     from orchestra.hosts.debian.archive import DebianArchive
 
-# The cache holds at most this many versions of HAProxy, even if processes still run older ones.
+# An old version of HAProxy stays in the cache while a process runs it. Beyond this many versions, some are
+# removed anyway.
 _CACHED_VERSIONS_MAX = 16
 
 
@@ -59,7 +60,10 @@ class HAProxyProvider:
         return await asyncio.shield(self._providing)
 
     async def run(self, client: "Client") -> None:
-        """Provides HAProxy once the cluster has a route, and updates a downloaded one. It never returns."""
+        """Provides HAProxy once the cluster has a route, and then waits until it is cancelled.
+
+        If the HAProxy in use is a downloaded one, it checks once whether Debian has a newer version.
+        """
         self._is_running = True
         if await self._lacks_system_haproxy():
             self.awaits_route = True
@@ -76,7 +80,6 @@ class HAProxyProvider:
             )
             self.awaits_route = False
             if await self.provide() and await self._lacks_system_haproxy():
-                # The HAProxy in use is a downloaded one, so replace it if Debian has a newer version.
                 try:
                     await self._install()
                 except OrchestraError as error:

@@ -107,7 +107,8 @@ def _exec_waiter(cluster: ResumableCluster, state: SavedState, wake_files: Seque
         descriptors = [file.fileno(), *cluster.descriptors()]
         # The members are the cluster's processes. The waiter resumes `up` when one of them exits.
         pids = ",".join(str(member.pid) for member in cluster.members())
-        # The argument "orchestra up" is there only to be seen in the output of `ps`.
+        # -I and -S skip site-packages, which the waiter does not need. The argument "orchestra up" is there
+        # only to be seen in the output of `ps`.
         waiter = [sys.executable, "-I", "-S", "-X", "utf8", str(_WAITER), "orchestra up", pids]
         resume = [sys.executable, "-P", "-X", "utf8", "-m", _RESUME_MODULE, str(file.fileno())]
         sys.stdout.flush()

@@ -103,7 +103,8 @@ class LocalProcess:
     module: str = "orchestra.cli.main"
     # The current or most recent process, or None before the first start.
     process: asyncio.subprocess.Process | AdoptedProcess | None = None
-    # The file descriptor of the pipe to its standard input, or -1. The process exits when that is closed.
+    # The file descriptor of the pipe to its standard input, or -1. The child watches for that pipe's end of
+    # file, and then exits.
     stdin: int = -1
     # Whether it is being stopped on purpose, so that its exit is neither reported nor followed by a restart.
     stopping: bool = False
@@ -121,7 +122,7 @@ class LocalProcess:
         return self.process.pid if self.process is not None and self.process.returncode is None else 0
 
     async def spawn(self) -> None:
-        """Starts the process. It exits when its parent does, even on SIGKILL, because `stdin` then closes."""
+        """Starts the process. If this parent dies, even by SIGKILL, `stdin` closes and the child exits."""
         # Orchestra reads flags from environment variables too: ORCHESTRA_AGENT_NAME sets an agent's --name.
         # Remove those, so that any that the user has set for another cluster do not affect this child.
         prefixes = tuple(FLAG_VARIABLE_PREFIXES.values())

@@ -146,7 +146,7 @@ class Validator:
         properties = node.properties
         map_values = node.map_values
         self._spend(len(value))
-        # With `additionalProperties: false`, a schema cannot have `properties`, so no key is allowed.
+        # `additionalProperties: false` cannot be combined with `properties` in a CRD, so no key is allowed.
         if node.allows_additional is False:
             for key in value:
                 self._add(
@@ -197,7 +197,7 @@ class Validator:
             self._check_unique(node, value, link)
 
     def _check_unique(self, node: SchemaNode, items: list[Any], link: PathLink) -> None:
-        """Checks a list of the type set or map. It reports the second item of each group of duplicates."""
+        """Checks a list of the type set or map. Of items that duplicate each other, it reports the second."""
         is_map = node.list_type == "map"
         if is_map:
             self._spend(len(items) * (len(node.list_keys) // 8))
@@ -244,7 +244,7 @@ class Validator:
         if constraints.enum:
             key = hashable_key(value)
             if type(key) is tuple:
-                # The value is an object, a list or a boolean, and `key[0]` is its JSON text.
+                # For an object, a list or a boolean, the key is a tuple that holds the value's JSON text.
                 self._spend(len(key[0]) // 16)
             if key not in constraints.enum_keys:
                 self._add(SchemaFault(link, NOT_SUPPORTED, value, constraints.enum))

@@ -32,6 +32,7 @@ _C_CORE_MESSAGE: Final = re.compile(
 _UNSENT: Final = ("failed to connect", "dns resolution failed", "domain name not found", "errors resolving")
 # The client does not trust the server's certificate. The reason follows this phrase.
 _UNTRUSTED: Final = "certificate_verify_failed"
+# The server has accepted the connection, but closed it before it was ready for calls.
 _CLOSED_IMMEDIATELY: Final = re.compile(r"failed to connect.* last error: unavailable: [^ ]+ socket closed$")
 # Phrases in the C core's long messages, and the cause that each one indicates. The first match counts, so
 # specific causes come before "failed to connect".

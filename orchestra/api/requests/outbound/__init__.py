@@ -25,8 +25,8 @@ class Outbound:
 
     pod_streams: opens tunnels to pods through the nodes' agents. Each tunnel also passes through the leader,
         the one master that runs the controllers.
-    leader_changed: waits until another master becomes the leader. Those tunnels are then closed. With None,
-        a change of the leader does not close them.
+    leader_changed: a function that waits until another master becomes the leader. The tunnels are closed when
+        it returns. Pass None to not watch for that.
     """
 
     def __init__(
@@ -68,7 +68,10 @@ class Outbound:
     async def lines(
         self, server: ExtensionServer, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """Makes a GET, and yields the body's lines as they arrive, for `seconds`. Raises: RemoteError."""
+        """Makes a GET, and yields the body's lines as they arrive, for at most `seconds`.
+
+        Raises: RemoteError.
+        """
         async with aclosing((await self.pools()).lines(server, target, headers, seconds)) as lines:
             async for line in lines:
                 yield line

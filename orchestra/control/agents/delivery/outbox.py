@@ -15,8 +15,9 @@ stream is a *session*, and has its own outbox. Further terms:
   large cluster it wakes them gradually, and the next chunk is made only after it has ended. A change that
   still waits for the next chunk is *unsealed*.
 - A *preview* is an unsealed change that is sent early, because a queued pod may depend on it. For example, a
-  pod gets environment variables for the Services of its namespace. The table files each preview under that
-  namespace, or under the key ALL_PODS if any pod may depend on it, as on the Service `kubernetes`.
+  pod gets environment variables for the Services of its namespace. The table keeps each preview under that
+  namespace. A change that concerns the pods of all namespaces, such as one of the Service `kubernetes`, is
+  kept under the key ALL_PODS.
 - The *drain version* is a counter that rises whenever a pod stops being a ready endpoint. Each position
   records its value. If removing a deleted pod raised it to 7, then an agent that acknowledges a position with
   7 or more no longer routes to that pod. The pod's termination waits for all agents to do so.
@@ -74,6 +75,7 @@ def object_key(obj: ApiObject) -> Hashable:
 
     It contains the uid, so that the update of a recreated object does not replace the old object's removal.
     """
+    # `number` is an integer that identifies the kind.
     return kind_of(obj).number, obj.metadata.uid
 
 
@@ -104,7 +106,8 @@ class Outbox:
     update with the same key. Besides the updates, the outbox holds at most MESSAGES_MAX other messages.
 
     `rounds` provides the shared objects, and schedules the wake-ups of all outboxes. `bookmark` comes from
-    the agent's Register message, and is None if the agent does not support Packs.
+    the agent's Register message. It is b"" if the agent has nothing to resume from, and None if the agent is
+    too old for bookmarks and Packs.
 
     Create the outbox in the task that serves the agent's call: it ends that call if the agent stops reading.
     """
@@ -182,7 +185,7 @@ class Outbox:
         self._namespaces.update(dict.fromkeys(namespaces))
 
     def push_all(self, entries: Mapping[Hashable, bytes]) -> None:
-        """Appends updates to the queue. Unlike push(), it also moves replaced updates to the end."""
+        """Queues updates. Unlike with push(), one that replaces a queued update goes to the queue's end."""
         for key in self._updates.keys() & entries.keys():
             del self._updates[key]
         self._updates.update(entries)
@@ -294,12 +297,13 @@ class Outbox:
         if supports_packs:
             if is_resumed:
                 common_fields += _RESUMED
-            # An agent waits for a deleted pod to leave all nodes' routes, but stops it anyway after a
-            # timeout. The agent extends that timeout by `delay_ms`, the delay that rate-limited rounds add.
+            # Before an agent stops a deleted pod, it waits until no node sends traffic to it, up to a
+            # timeout. It extends that timeout by `delay_ms`, the longest that rounds may delay a change.
             if delay_ms := self._rounds.delay_ms():
                 common_fields += _DRAIN_DELAY + varint(delay_ms)
             if chunks or previews:
-                # The bookmark must record whether the agent has changes beyond its position.
+                # After previews the agent's objects differ from those at its position, and the bookmark must
+                # say so.
                 bookmark = self._rounds.table.bookmark(has_previews=bool(self._previews_sent))
                 last_fields += _BOOKMARK + varint(len(bookmark)) + bookmark
                 # An agent that has applied only a part of the batch has no valid bookmark.

@@ -36,10 +36,10 @@ KEEPS_PODS: Final[Mapping[Hashable, bytes]] = {
 class Receipts:
     """Issues and checks receipts, without decoding any pod.
 
-    No receipt is issued or accepted for a node while `may_lack_pods(node)` is True, because the node may then
-    lack a pod although its outbox is empty. That happens in two cases:
+    No receipt is issued or accepted for a node while `may_lack_pods(node)` is True. An empty outbox then does
+    not prove that the node runs all the pods that are bound to it. That happens in two cases:
 
-    - The leader does not send a pod until the node has received the pod's NetworkPolicies.
+    - The leader holds a pod back until the node has received the pod's NetworkPolicies.
     - For a while after a restore from a backup, agents do not start pods with PersistentVolumeClaims.
     """
 
@@ -52,7 +52,8 @@ class Receipts:
 
         `id_` is the heartbeat's `receipt_id`. The receipt repeats it, to show which request it answers.
         If the informer has not seen the last status write yet, the digest is of outdated versions. That is
-        harmless: `is_valid` would reject it, and a later heartbeat gets a receipt with the new digest.
+        harmless: such a receipt no longer matches once the informer has caught up, and a later heartbeat gets
+        a new one.
         """
         # `synced` means that the agent has applied the snapshot, and `is_idle` that all reports are written.
         if not session.synced or not session.pod_reports.is_idle or session.outbox.has_updates:

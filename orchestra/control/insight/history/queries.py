@@ -6,8 +6,8 @@ Events, changes of objects, rollouts and failovers. A failover is the loss or re
 the leader among the masters (the control plane servers). A mark's `subject` is the object that it is about,
 and its `application` is the top-level workload to which that object belongs. Times are Unix times in seconds.
 
-`yield_if_due(for_response=True)` lets other tasks run if API responses have taken too much time in this event
-loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.
+`yield_if_due(for_response=True)` lets other tasks run once the computing of API responses has used up its
+share of an event loop iteration. `Attributes` is a permission: verb, API group, resource and namespace.
 """
 
 import math
@@ -38,7 +38,7 @@ async def query_history(
     """Returns the history that the current caller has asked for."""
     name = ObjectName.from_ref(request.subject)
     permissions = CallerPermissions()
-    # Filters out the history of a deleted namespace or object whose name has been taken by a new one.
+    # Hides the history of deleted namespaces, and the field values of deleted objects.
     lifetimes = Lifetimes(objects)
     since = request.since
     until = request.until or math.inf
@@ -74,7 +74,7 @@ async def query_history(
         is_allowed = (is_relevant or is_relevant_failover) and await _may_see(
             mark, objects.kinds, permissions, namespace
         )
-        # `is_current` is false for a mark from a namespace that has since been deleted.
+        # `is_current` is false if the mark's namespace has since been deleted, even if it was created again.
         if is_allowed and await lifetimes.is_current(mark):
             found.append(mark)
     # If there are too many marks, Events are dropped first.
@@ -100,7 +100,8 @@ async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermiss
         return await permissions.may_list(kinds.EVENT, scope)
     kind = registry.in_group(mark.subject.group, mark.subject.kind)
     if kind is None:
-        # The CustomResourceDefinition is gone, so its plural name is unknown. Only a wildcard rule can match.
+        # The CustomResourceDefinition is gone, so the resource's name is unknown. Require the permission to
+        # list all resources of its group.
         return await permissions.has(Attributes("list", mark.subject.group, "*", scope))
     # `may_list` itself ignores the namespace for a cluster-scoped kind.
     return await permissions.may_list(kind, namespace)

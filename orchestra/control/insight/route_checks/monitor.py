@@ -7,9 +7,9 @@ on which ports their pods listen. To limit its load, it yields to the event loop
 followed by a pause of twenty times its CPU time.
 
 An `Observation` is the result of one check. Its state BAD means that requests fail, and a lower `rank` is
-worse. Its `is_problem` is true for BAD, and for a warning that its check has not marked as minor. An entry
-point is an Ingress, a Gateway or a route. `InsightSources` bundles the parts of the control plane that the
-checks read. Its `hub` is the server to which the agents connect, which also holds the informers.
+worse. Its `is_problem` is true for BAD, and for all but minor warnings. An entry point is an Ingress, a
+Gateway or a route. `InsightSources` bundles the parts of the control plane that the checks read. Its `hub` is
+the server to which the agents connect, which also holds the informers.
 """
 
 import asyncio
@@ -107,6 +107,7 @@ class SiteMonitor:
         sampled_pods: set[PodId] = set()
         async for service in informers.of(kinds.SERVICE).iterate():
             sampled_pods.update(await services.pods_to_probe(service))
+        # Drop the cached sockets of all other pods, and ask the agents about the sampled ones.
         await self._sockets.keep_only(sampled_pods)
         await self._sockets.refresh(sampled_pods, sockets_max_age_seconds, _AGENT_WAIT_SECONDS)
 
@@ -138,7 +139,8 @@ class SiteMonitor:
         bad: list[SiteProblem] = []
         warnings: list[SiteProblem] = []
         for namespace in sorted(found):
-            # Lets other tasks run. With `for_response`, this task does not queue behind busy controllers.
+            # Lets other tasks run. A user may be waiting for this sweep, so `for_response` charges it to the
+            # time budget of API responses, and not to the one that the controllers share.
             await yield_if_due(for_response=True)
             ordered = sorted(found[namespace], key=lambda it: (it.observation.state != pb.BAD, it.subject))
             kept = problems[namespace] = ordered[:_PROBLEMS_MAX]

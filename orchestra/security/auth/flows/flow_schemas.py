@@ -151,9 +151,9 @@ class FlowClassifier:
 
         @lru_cache(_CACHED_USERS_MAX)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
-            # A machine that joins the cluster uses a join token (Orchestra's bootstrap token), whose user is
-            # not in system:authenticated. That group is added for this matching only. Otherwise the machine
-            # would get the level `catch-all`, which rejects excess requests instead of queuing them.
+            # Every user but an unauthenticated one is matched as a member of system:authenticated. This is
+            # for joining machines: the user of a join token (Orchestra's bootstrap token) lacks that group,
+            # and would get the level `catch-all`, which rejects excess requests instead of queuing them.
             groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 

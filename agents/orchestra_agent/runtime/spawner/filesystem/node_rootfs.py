@@ -3,16 +3,16 @@
 The spawner is the process that starts all containers, and is their parent. It works for the agent, the node's
 daemon (like the kubelet). "The host" is the node's operating system, outside of all containers.
 
-A container may run a program of the host instead of an image. Its root is then an overlay of the host's `/`
-and three layers, the upper one first:
+A container may run a program of the host instead of an image. Its root is then an overlay with the host's `/`
+at the bottom and three layers above it, listed from the top:
 
     container   writable; on the disk, or in memory if overlayfs rejects the disk's file system
     pod         files such as /etc/hosts (see `pod_rootfs`)
     node        a /dev with the standard devices, and empty directories for /tmp, /run and the agent's data
 
 The node's layer thus hides the host's files at these paths, without a mount in each container. An agent that
-is not root cannot create that layer; each container then mounts something empty over these paths. Without
-overlayfs, a container sees the host's directories read-only.
+does not run as root cannot create that layer; each container then mounts something empty over these paths.
+If overlayfs does not work at all, a container sees the host's directories read-only.
 """
 
 from __future__ import annotations
@@ -108,11 +108,11 @@ class NodeRootfs(Serializable):
         self.overlay_options = ""
         self.why_no_overlay = ""
         # The same as `overlay_options` and `upper_in_memory`, for an overlay of an image's layers. They are
-        # separate because without root the kernel refuses `/` as a lower layer, but accepts an image.
+        # separate because the kernel lets an unprivileged user have an image as a lower layer, but not `/`.
         self.image_options = ""
         self.image_upper_in_memory = False
-        # The path of an almost empty layer, with only /proc, /sys and /dev. It is a placeholder for an image,
-        # used by containers that run a program of the host but may see only selected paths of the host.
+        # The path of a layer with only /proc, /sys and /dev. Despite its name, it comes from no image. It
+        # takes the place of one for a container that runs a host program but may see only some host paths.
         self.image_layer = ""
         # The path of a layer that goes below every image. It has empty /proc, /etc/hosts and so on, so that
         # these can be mounted even if the image lacks them.
@@ -225,7 +225,7 @@ class NodeRootfs(Serializable):
             *(path for path, _ in PRIVATE_DIRECTORIES),
             *KERNEL_DIRECTORIES,
             *self.hidden,
-            # The Python interpreter's file, which the spawner itself has bind-mounted read-only.
+            # The Python interpreter's file, which the spawner has bind-mounted read-only.
             own_program.path(),
         )
         hidden = tuple(f"{path}/" for path in excluded)
@@ -276,9 +276,9 @@ class NodeRootfs(Serializable):
         return True
 
     def _try_overlay(self, upper: str, lower: list[str]) -> tuple[str, str]:
-        """Returns the mount options that work with this writable layer, or else "" and the last error.
+        """Test-mounts an overlay. Returns (mount options that work, ""), or else ("", the last error).
 
-        `upper` is a temporary directory for that layer, which `make_upper` creates for each test mount. The
+        `upper` is the directory for the writable layer, and is created and removed for each attempt. The
         option `volatile` makes overlayfs ignore fsync, which reduces the wear on nodes that use an SD card.
         """
         why = ""
