@@ -6,8 +6,8 @@ authenticated and authorized, runs the handler under a deadline, and turns an er
 The `Gate` is the master's access control: authentication, API Priority and Fairness (`gate.flows`),
 authorization and audit. A right is an action for which the caller must be authorized, described by
 `Attributes`. A stream is a long-running request, such as a watch or an exec. An open cluster accepts requests
-without credentials; the opposite is a secure cluster, in which `gate.keys.is_secure` is true. The dashboard
-is Orchestra's web UI.
+without credentials, and a secure cluster does not. `gate.keys` has the cluster's CA certificates and signing
+keys, and its `is_secure` is true in a secure cluster. The dashboard is Orchestra's web UI.
 
 A `RestCall` is a request as its handler sees it. A route holds the handlers of one resource, by verb. The
 attribute `call.route` exists only once a route has been found, hence the `hasattr` checks. `route.resource`
@@ -65,7 +65,7 @@ _DEPRECATED: Final = {
     ("", "endpoints"): "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
 }
 # The message with which the server cancels the task of a stream, to tell this from other cancellations.
-_ENDED: Final = "ended by the server"
+_ENDED_BY_SERVER: Final = "ended by the server"
 
 
 class RestApi:
@@ -126,7 +126,7 @@ class RestApi:
         """
         for task, call in self._streams.items():
             if call.target.verb == "watch" or not call.target.plural:
-                task.cancel(_ENDED)
+                task.cancel(_ENDED_BY_SERVER)
 
     def stop(self) -> None:
         """Ends all streams and refuses new ones, because they would delay the master's shutdown."""
@@ -134,7 +134,7 @@ class RestApi:
         # The aggregator proxies requests to extension API servers.
         self._routes.aggregator.stop()
         for task in self._streams:
-            task.cancel(_ENDED)
+            task.cancel(_ENDED_BY_SERVER)
 
     def add_metrics(self, metrics: Metrics) -> None:
         """Adds the counts of requests, under kube-apiserver's names."""
@@ -199,8 +199,8 @@ class RestApi:
         if target.plural:
             service = await aggregator.find(target.group, target.version, is_served_locally=is_served_locally)
         if service is not None:
-            # An APIService delegates this group and version to an extension API server. If that is the
-            # metrics server and it cannot be reached, the local `handler` answers instead.
+            # An APIService delegates this group and version to an extension API server. A master can also
+            # serve metrics.k8s.io itself, so for that group `handler` answers if the server is unreachable.
             call.route = aggregator.route(call, service, handler)
             handler = call.route.handlers[ANY_VERB]
             is_stream = call.route.is_stream
@@ -245,9 +245,9 @@ class RestApi:
         # Only a list and a watch may span all namespaces.
         lacks_namespace = route.namespaced and not target.namespace and target.verb not in ("list", "watch")
         # The path of a create must not name an object, and that of an update or a patch must.
-        forbidden_verbs = ("create",) if target.name else ("update", "patch")
-        is_misnamed = not target.subresource and target.verb in forbidden_verbs
-        if handler is None or lacks_namespace or is_misnamed:
+        invalid_verbs = ("create",) if target.name else ("update", "patch")
+        is_invalid_for_path = not target.subresource and target.verb in invalid_verbs
+        if handler is None or lacks_namespace or is_invalid_for_path:
             return _not_allowed, False
         return handler, route.is_stream or target.verb == "watch"
 
@@ -259,7 +259,7 @@ class RestApi:
         try:
             return await handler(call)
         except asyncio.CancelledError as error:
-            if error.args != (_ENDED,):
+            if error.args != (_ENDED_BY_SERVER,):
                 raise
             task.uncancel()
             raise Unavailable("the master has ended this stream: try again", retry_after_ms=100) from None
@@ -292,8 +292,8 @@ class RestApi:
 
     def _count_request(self, call: RestCall, code: int) -> None:
         target = call.target
-        # A watch may end after its CustomResourceDefinition was deleted. It must not recreate the kind's
-        # counts.
+        # A watch may end after its CustomResourceDefinition was deleted. It must not recreate the counts that
+        # `_forget_counts` has dropped. `routes.kinds` has the kinds that are currently served.
         is_gone = (
             hasattr(call, "route") and call.route.is_custom and call.resource.stored not in self._routes.kinds
         )

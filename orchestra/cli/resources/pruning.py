@@ -53,7 +53,7 @@ async def kinds_to_prune(session: Session) -> list[Kind]:
             )
         group, version, name = word.split("/")
         kind_name = name if group in ("", "core") else f"{name}.{version}.{group}"
-        # The name is looked up among the built-in kinds first, and then among the cluster's custom kinds.
+        # `with_custom_kinds` tries the built-in kinds first, and then those of the cluster's CRDs.
         kinds.append(await with_custom_kinds(session, partial(parse_kind, kind_name)))
     default_kinds = [BY_PLURAL[plural] for plural in _DEFAULT_RESOURCES.split()]
     # With -n, cluster-scoped kinds are left alone. kubectl 1.34 still prunes them, but calls that deprecated.

@@ -56,8 +56,8 @@ async def _create_service(service_type: str, session: Session) -> int:
         if not options.external_name:
             raise UsageError("--external-name is required: the DNS name that the service is an alias of")
         service.spec.externalName = options.external_name
-    # `create` sends the Service to the API. It then prints "service/NAME created", unless -o asks for another
-    # format. `finish` prints the object in a format such as YAML.
+    # `create` sends the Service to the API, and by default prints "service/NAME created". With -o json, yaml
+    # or a template, `finish` prints the object instead.
     printer = ChangePrinter(session)
     await printer.create(service)
     printer.finish()

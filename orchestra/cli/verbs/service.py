@@ -8,7 +8,8 @@ or OpenRC starts that supervisor at boot. These commands are synchronous, and ne
 A `Session` holds the positional arguments, the flags (`options`) and the output of one run of a command.
 `service.layout` has the paths of a service's files, of which `config` is the YAML file with the role's flags.
 `service.definition_path` is its systemd unit, init script or cron file, which exists while it is installed.
-`service.status()` has a `pid`, which is 0 unless it runs and is ready, and a `text` that describes its state.
+`service.status()` has a `text` that describes the service's state, and a `pid`, which is 0 unless the master
+or agent is running and ready.
 """
 
 import os

@@ -2,9 +2,9 @@
 
 The images are those that users have pushed to the registry built into the masters (API servers).
 
-An `Endpoint` is the gRPC channel to one master. `call_began` and `call_ended` count its open calls, so that a
-channel that has been replaced can stay open until they end. `Connection.endpoint` returns the one in use, and
-connects to a master if there is none. Its argument, from `Connection.attempts`, limits how long it retries.
+An `Endpoint` is the gRPC channel to one master. `call_began` and `call_ended` count its open calls, so that
+it stays open for them if the client fails over to another master. `Connection.endpoint` returns the one in
+use, or else connects. Its argument, from `Connection.attempts`, limits how long it retries.
 """
 
 import asyncio

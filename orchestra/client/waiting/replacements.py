@@ -1,8 +1,8 @@
 """Reads and watches the workload of an evicted pod, to see when the pod has been replaced.
 
 `orchestra drain` uses it, and so does `orchestra rebalance`, which evicts pods that would now be scheduled on
-a better node. Here, the "controller" is the API object that owns the pod, such as a ReplicaSet. A `Workload`
-is a snapshot of that object and its pods.
+a better node. Here, "controller" and "owner" both mean the API object that owns the pod, such as a
+ReplicaSet. A `Workload` is a snapshot of that object and its pods.
 """
 
 import asyncio
@@ -71,6 +71,6 @@ class WorkloadReader:
         with contextlib.suppress(TimeoutError, Expired):
             async with asyncio.timeout(_OWNER_POLL_SECONDS), watch:
                 async for event in watch:
-                    # A bookmark has no object.
+                    # A BOOKMARK event has no object.
                     if event.obj is not None:
                         return

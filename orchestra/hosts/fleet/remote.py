@@ -122,7 +122,10 @@ class RemoteHost:
 
     @property
     def has_moved(self) -> bool:
-        """Whether the host's master has joined the cluster, and advertises an address that the host lost."""
+        """Whether the host's master advertises an IP address that the machine no longer has.
+
+        It is false for a master that has not joined the cluster yet.
+        """
         former = self.installed.address
         return (
             self.installed.has_joined(MASTER) and self.facts.lacks_address(former) and former != self.address
@@ -165,7 +168,8 @@ class RemoteHost:
     ) -> ScriptResult:
         """Runs the host's `orchestra` command as root, whom the local master trusts without credentials.
 
-        `seconds` is the time limit. With 0, it is a little more than `timeout_seconds`.
+        `seconds` is the time limit. With 0, it is a little more than `timeout_seconds`. With `check`, a
+        nonzero exit code raises CommandFailed.
         """
         return await self.shell.run(
             _ORCHESTRA_SCRIPT,

@@ -22,9 +22,9 @@ from orchestra.hosts.services.layout import (
     ServiceLayout,
 )
 
-# The lines that only an agent's systemd unit has, in its sections [Unit] and [Service]. `Delegate=no` tells
-# systemd that the agent creates no cgroups below the unit's own. Pods keep running while the agent restarts,
-# and systemd may fail to start a unit whose cgroup still has child cgroups with processes.
+# The lines that only an agent's systemd unit has, in its sections [Unit] and [Service]. The agent creates no
+# cgroups below its unit's cgroup, hence `Delegate=no`. If it put pods there, they would keep running while it
+# restarts, and systemd may fail to start a unit whose cgroup still has child cgroups with processes.
 _AGENT_UNIT_LINES = """\
 # Units stop in reverse order, so pods terminate while their master, network and disks are still available.
 After=orchestra-master.service remote-fs.target

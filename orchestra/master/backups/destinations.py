@@ -1,8 +1,8 @@
 """The destinations where backups are kept: a folder on this machine, or a folder in an S3-compatible store.
 
-Scheduled backups of the cluster's state use them, and so do the `orchestra snapshot` commands for manual
-backups. Although the methods are coroutines, they block on file I/O, so a master (control plane server) calls
-them only in a child process, `worker.py`.
+Both scheduled backups of the cluster's state and manual ones (`orchestra snapshot`) use them. Although the
+methods are coroutines, they block on file I/O, so a master (control plane server) calls them only in a child
+process, `worker.py`.
 """
 
 import contextlib

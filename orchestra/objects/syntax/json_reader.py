@@ -97,7 +97,7 @@ class _Reader:
             return False
         if token_type == "mark":
             raise Unreadable(self.line, f'not JSON: expected a value, found "{token}"')
-        # `text` is a number, `true`, `false` or `null` as it was written, so that type errors can quote it.
+        # With `text=`, a type error can quote a number, `true`, `false` or `null` as it was written.
         builder.scalar(
             self._parse_scalar(token_type, token), self.line, text="" if token_type == "string" else token
         )
@@ -129,7 +129,7 @@ class _Reader:
         """Consumes the next token, and returns its type (a group name of _TOKEN) and its text."""
         found = _TOKEN.match(self._text, self._position)
         if found is None or found.lastgroup is None:
-            self.line += self._text.count("\n", self._position, self._blank_end())
+            self.line += self._text.count("\n", self._position, self._next_non_space_position())
             raise Unreadable(self.line, f"not JSON: {self._invalid_token_message()}")
         token = found[found.lastgroup]
         self.line += self._text.count("\n", self._position, found.end())
@@ -138,16 +138,16 @@ class _Reader:
 
     def _invalid_token_message(self) -> str:
         """Returns the error message for the text at the current position, which is not a valid token."""
-        rest = self._text[self._blank_end() :][:16]
-        # Name a character that the user cannot see in an editor, such as a zero-width space.
+        rest = self._text[self._next_non_space_position() :][:16]
+        # `first_anywhere` returns the first character that an editor does not show, such as a zero-width
+        # space, or else "".
         is_invisible_character = bool(invisible.first_anywhere(rest[:1]))
         if is_invisible_character:
             return invisible.error_message(rest[0])
         # `explain_foreign_syntax` returns a message for a C-style comment or a Markdown fence, or else "".
         return explain_foreign_syntax(rest) or f"{rest.partition(chr(10))[0]!r} is unexpected"
 
-    def _blank_end(self) -> int:
-        """Returns the position of the next character that is not white space."""
+    def _next_non_space_position(self) -> int:
         position = self._position
         while position < len(self._text) and self._text[position] in " \t\r\n":
             position += 1

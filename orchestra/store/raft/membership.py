@@ -14,7 +14,7 @@ has the messages that are to be sent.
 `log.configuration` is the newest configuration in the log, and `log.configuration_index` the index of its
 entry, which is committed if `log.commit` has reached it. Its `all_voters` are those of both C_old and C_new.
 
-`progress` is what the leader knows of one follower:
+`state.followers` has a `progress` for each follower, which is what the leader knows of it:
 - `match` is the index up to which its log is known to match the leader's.
 - `commit_sent` is the highest index that the leader's last append message told it is committed.
 - `is_active` says that it has responded recently.
@@ -35,7 +35,7 @@ _REMOVED_FOLLOWER_TIMEOUTS = 4
 
 
 def start_change(state: RaftState, voters: frozenset[int], learners: frozenset[int], context: bytes) -> int:
-    """Starts a membership change, and returns the index of its first entry. See `RaftCore`."""
+    """Starts a change to the given voters, learners and context. Returns the index of its first entry."""
     if not state.is_leader:
         raise NotLeader(state.leader)
     if not voters or voters & learners:

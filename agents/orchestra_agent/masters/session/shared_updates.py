@@ -6,7 +6,7 @@ their changes once for all agents, as a compressed `Pack` in which each Endpoint
 adds a bookmark, an opaque value that identifies the resulting state. An agent presents its last bookmark when
 it reconnects, and then receives only what has changed since.
 
-In `agent_v1.proto`, an `Order` is one changed object and `Orders` is a batch of them.
+In `agent_v1.proto`, `Orders` is a batch. Each `Order` in it is one changed object, or a Pack (`packed`).
 `daemon/master_handler.py` calls this module, which does no I/O. See docs/orders.md.
 """
 
@@ -36,7 +36,8 @@ class Bookmark:
     def begin(self, orders: wire.Orders) -> None:
         """Clears the stored bookmark if the batch that is about to be applied has a new one.
 
-        If the session ends with the batch half applied, neither bookmark describes the node's objects.
+        If the session ends with the batch half applied, the node's objects match neither the old bookmark nor
+        the new one.
         """
         # The first batch of a session clears it in any case, because the master may be of an older release
         # that sends no bookmarks. Its updates would make the stored bookmark stale.

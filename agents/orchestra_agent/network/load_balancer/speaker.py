@@ -47,8 +47,8 @@ from orchestra_agent.network.load_balancer.link_sockets import LinkSockets
 _BURST: Final = 16
 # The least time between two updates of `status`. The thread does not wake up just for an update.
 _REPORT_MS: Final = 400
-# An address is reported as unheld only if it was so at this many updates in a row, about five seconds. A new
-# Service's pods need a moment to start.
+# An address is reported as unheld only if it had no holder at this many updates in a row, which take several
+# seconds. A new Service's pods need a moment to start.
 _UNHELD_SAMPLES: Final = 10
 
 
@@ -63,7 +63,8 @@ class Speaker:
     """The speaker of one link. Its thread starts as soon as the object is created.
 
     `changed` is called on the event loop when `status` or `error` has changed. `alarm` is called there when
-    another node that holds addresses seems to be down. Raises: OSError.
+    another node that holds addresses seems to be down, so that the agent checks at once which nodes it can
+    still reach. Raises: OSError.
     """
 
     def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:
@@ -85,8 +86,8 @@ class Speaker:
         self._sockets = LinkSockets(link)
         # An eventfd that wakes the thread after `_committed` has changed.
         self._wake = os.eventfd(0, os.EFD_CLOEXEC)
-        # Only the thread uses the remaining fields.
-        # The argument is this speaker's random identity in the election.
+        # Only the thread uses the remaining fields. The random number identifies this speaker in the
+        # election.
         self._election = Election(int.from_bytes(os.urandom(8)))
         # The addresses that still have to be announced.
         self._unannounced: Blocks = {}
@@ -104,7 +105,8 @@ class Speaker:
     def set(self, address: bytes, *, known: bool, wanted: bool) -> None:
         """Changes the state of one address, which takes effect at the next `commit`.
 
-        `known` means that a Service has the address, and `wanted` that this node is a candidate to hold it.
+        `known` means that a Service has the address. `wanted` means that this node can serve all Services
+        with that address, and so is a candidate to hold it.
         """
         prefix = address[:-1]
         bit = 1 << address[-1]

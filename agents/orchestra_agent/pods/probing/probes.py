@@ -31,7 +31,7 @@ _INTERVAL_GROWTH = 1.5
 # The time of a periodic network probe is rounded up to the next "tick", a multiple of 0.25 s on the event
 # loop's clock. Many probes then share one wake-up of the process. A wake-up costs more than a probe does.
 _TICKS_PER_S = 4
-# A time that is at most this many ticks (50 ms) past a tick is rounded down instead.
+# A time that is at most this fraction of a tick (0.2 * 0.25 s = 50 ms) past one is rounded down instead.
 _TICK_SLACK = 0.2
 _TIMEOUT_DEFAULT_S = 1
 _PERIOD_DEFAULT_S = 10
@@ -41,8 +41,8 @@ class Prober:
     """Runs the probes of one run of a container.
 
     run: the number of that run, which each result carries.
-    handlers: executes a single probe, such as an HTTP request. An outcome is `errored` if the probe could not
-        be executed, and then counts neither as a success nor as a failure.
+    handlers: executes a single probe, such as an HTTP request. It sets the outcome's `errored` if it could
+        not execute the probe. The state machine counts that neither as a success nor as a failure.
     send: delivers a result to the pod's state machine. It raises MailboxClosed once the state machine accepts
         no more events.
     was_paused: whether the pod's processes were paused at any moment since the given `loop.time()`. A failure

@@ -62,7 +62,6 @@ class _ContainerHistory:
     """The recent samples of one container, since its last restart."""
 
     __slots__ = (
-        "counts_from_ns",
         "cpu",
         "cpu_points",
         "last",
@@ -70,12 +69,13 @@ class _ContainerHistory:
         "memory",
         "next_window_start",
         "rise_ns",
+        "warm_up_ends_ns",
     )
 
     def __init__(self, now_ns: int, sample: ContainerSample) -> None:
         self.last = sample
-        # The end of the container's warm-up. Earlier samples count toward no report.
-        self.counts_from_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
+        # Samples before this time count toward no report.
+        self.warm_up_ends_ns = now_ns + WARM_UP_NS - min(max(sample.age_ns, 0), WARM_UP_NS)
         self.cpu = SpikeDetector(_CPU_MARGIN_MILLIS)
         self.memory = SpikeDetector(_MEMORY_MARGIN_KIB)
         # RISE_SPANS has the lengths, in samples, of the rises that a SpikeDetector looks for, shortest first.
@@ -93,14 +93,14 @@ class _ContainerHistory:
         self.last = sample
         then_ns, total_ns = self.cpu_points[-1]
         self.cpu_points.append(_CpuPoint(now_ns, total_ns + spent_ns))
-        if then_ns < self.counts_from_ns:
+        if then_ns < self.warm_up_ends_ns:
             self.next_window_start = self.last_window_start = self.cpu_points[-1]
             return False
         # The detector gets the millicores used since the previous sample. `span` is the length of a sharp
         # rise in samples, or 0 without one.
         span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
-        # A rise of 4 samples covers 4 intervals, but `rise_ns` counts only the last 3. The load may still
-        # have been low during part of the first interval, which would lower the reported mean.
+        # A rise of N samples covers N intervals, but `rise_ns` leaves out the first. The load may still have
+        # been low during part of that interval, which would lower the reported mean.
         self.rise_ns = now_ns - self.cpu_points[-span].at_ns if span else 0
         memory_span = self.memory.add(sample.memory_bytes >> 10)
         return span > 0 or memory_span > 0
@@ -218,7 +218,7 @@ class LoadWatch:
             elif has_risen or pod.needs_report or not was_measured:
                 rises = [history.rise_ns for history in pod.histories.values() if history.rise_ns]
                 pod.report(report.pods.add(uid=uid), min(rises, default=0))
-                # `fresh` lists the newly measured pods, and `risen` those whose load has risen sharply.
+                # A pod in `fresh` or `risen` makes the leader query all pods of its autoscaler at once.
                 if not was_measured:
                     report.fresh.append(uid)
                 elif has_risen:

@@ -72,9 +72,10 @@ def running_container_name(worker: "PodWorker", container: str) -> str:
 def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     """Adapts the `tar` command of `kubectl cp` on a rootless node. Other commands are returned unchanged.
 
-    `kubectl cp` records the files' owner in the archive, and tar in the container restores that owner. On a
-    single machine, the owner is typically the user who runs the agent, such as uid 1000. If that uid does not
-    exist inside the agent's user namespace, tar would fail. So it gets the option -o: do not restore owners.
+    `kubectl cp` records the files' owner in the archive, and tar in the container restores that owner. If
+    kubectl runs on the node itself, the owner is typically the user who runs the agent, such as uid 1000. If
+    that uid does not exist inside the agent's user namespace, tar would fail. So it gets the option -o, which
+    tells it not to restore owners.
     """
     # This is 0 only if the agent runs as the real root.
     agent_uid = user_ids.host_uid()
@@ -120,8 +121,8 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     finally:
         for file in files:
             file.close()
-        # If the client has left early, send the command SIGHUP. With the option `outlasts_call`, the client
-        # has asked to leave it running.
+        # If the client has left early, send the command SIGHUP. Requests through Kubernetes' REST API set
+        # `outlasts_call`, because Kubernetes leaves the command running.
         if not has_exited and not options.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 # `command.name` is the runtime's identifier for this running command.

@@ -4,8 +4,8 @@ Orchestra's gRPC client and server use it. It applies back-pressure: while too m
 not reopen the stream's flow-control window. It also counts the buffered bytes (`stream.reader_bytes`) against
 the *memory budget*, which limits the bytes that all connections of a server buffer together.
 
-The `Sender` is the sending half of the HTTP/2 connection. Its method `consumed` reopens a stream's window,
-and `set_reader_bytes` records the buffered bytes and returns whether the budget allows them.
+The `Sender` writes the HTTP/2 connection's frames, including WINDOW_UPDATE. Its method `consumed` reopens a
+stream's window, and `set_reader_bytes` records the buffered bytes and returns whether the budget allows them.
 `stream.remote_ended` is true once the peer has finished sending.
 
 Each message has a prefix of five bytes: a flag, which is 1 if the message is compressed, and its length.
@@ -90,8 +90,8 @@ class MessageBuffer:
         self._partial_message: bytes | bytearray = b""
         # The length that `_partial_message` will have when complete, or PREFIX_BYTES while that is unknown.
         self._needed_bytes = PREFIX_BYTES
-        # The size of the messages in `_messages`, plus their overhead. With `single`, `take` does not reduce
-        # it.
+        # The size of the messages in `_messages`, plus their overhead. If the call has a single message, that
+        # stays counted after it has been read.
         self._unread_bytes = 0
         # Received bytes that have not been returned to the peer's window, because too much is unread.
         self._withheld_bytes = 0
@@ -145,7 +145,10 @@ class MessageBuffer:
         self._messages_left -= 1
 
     def _check(self, flag: int, length: int) -> None:
-        """Raises BadMessage, unless the message is within the limits and is validly marked as compressed."""
+        """Checks the prefix of a message that is too large, is one too many, or has a nonzero flag.
+
+        Raises: BadMessage, unless the message is merely compressed, and the call allows that.
+        """
         if length > self._bytes_max:
             raise too_large(length, self._bytes_max)
         if not self._messages_left:

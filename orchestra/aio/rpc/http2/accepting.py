@@ -69,8 +69,8 @@ class Acceptor:
         """
         self.make_http1 = make_http1
         self.make_room = make_room or (lambda: False)
-        # A callback that a server with several processes sets. It gets each new connection and its first
-        # bytes, and returns True if it has passed the socket to another process, which then serves it.
+        # A server with several processes sets this callback to spread its connections over them. It gets each
+        # new connection and its first bytes, and returns True if it has passed the socket to another process.
         self.divert: Callable[[asyncio.BaseTransport, bytes], bool] | None = None
         # The queue of connections whose TLS handshake has not begun, with the received ClientHello.
         self.new_handshakes: dict[PendingConnection, bytes] = {}
@@ -90,7 +90,7 @@ class Acceptor:
         # The number of connections accepted so far.
         self.accepted = 0
         # The tasks that create transports for the sockets which `_accept_more` has accepted.
-        self._adopting: set[asyncio.Task[None]] = set()
+        self._transport_tasks: set[asyncio.Task[None]] = set()
         # For each reason for a refusal: when it was last logged, and how often it has occurred since.
         self._refusals: dict[str, tuple[float, int]] = {}
         if tls is not None:
@@ -136,17 +136,17 @@ class Acceptor:
 
     def _accept_more(self, listener: socket.socket) -> None:
         room = min(_EAGER_ACCEPT_PENDING_MAX, self._connections_max - len(self._connections))
-        for _ in range(min(_ACCEPTS_AT_ONCE, room - len(self.pending) - len(self._adopting))):
+        for _ in range(min(_ACCEPTS_AT_ONCE, room - len(self.pending) - len(self._transport_tasks))):
             try:
                 connected, _ = listener.accept()
             except OSError:
                 # Usually no connection is waiting. Other errors are left to the event loop's own accept call.
                 return
-            task = asyncio.get_running_loop().create_task(self._adopt(connected))
-            self._adopting.add(task)
-            task.add_done_callback(self._adopting.discard)
+            task = asyncio.get_running_loop().create_task(self._create_transport(connected))
+            self._transport_tasks.add(task)
+            task.add_done_callback(self._transport_tasks.discard)
 
-    async def _adopt(self, connected: socket.socket) -> None:
+    async def _create_transport(self, connected: socket.socket) -> None:
         try:
             await asyncio.get_running_loop().connect_accepted_socket(self.accept, connected)
         except OSError:
@@ -261,7 +261,10 @@ class PendingConnection(asyncio.Protocol):
         acceptor.queue_handshake(self, data)
 
     def begin(self, data: bytes) -> None:
-        """Hands the connection and its first bytes to its protocol object, or runs a TLS handshake step."""
+        """Processes received data: runs the first or a later step of the TLS handshake.
+
+        Without TLS, it hands the connection and its first bytes to the protocol object that will serve it.
+        """
         transport = self._transport
         acceptor = self._acceptor
         if transport.is_closing():
@@ -303,7 +306,7 @@ class PendingConnection(asyncio.Protocol):
         self._finish(why="")
 
     def _finish(self, why: str) -> None:
-        """Ends the pending state. `why` is the reason for a refusal, which is logged, or else ""."""
+        """Ends the pending state, but leaves the socket open. A nonempty `why` is logged as a refusal."""
         if self not in self._acceptor.pending:
             return
         del self._acceptor.pending[self]

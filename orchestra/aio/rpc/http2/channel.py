@@ -58,7 +58,7 @@ class Http2Channel:
         tls: Tls | None = None,
     ) -> None:
         self._server_name = tls.server_name if tls else ""
-        # An optional callback that gets the server's certificate, and may reject it although it is valid.
+        # An optional further check, for example that the server's certificate belongs to the control plane.
         self._check_certificate = tls.check if tls else None
         # The most recent connection, which may have been closed since.
         self._connection: ClientConnection | None = None
@@ -144,6 +144,7 @@ class Http2Channel:
             request = method.encode(request)
         call = ClientCall(self, method, timeout, tuple(metadata or ()))
         if self._closed:
+            # `fail` ends a call that could not be started.
             call.fail(CallError(Code.CANCELLED, "the channel is closed", sent=False))
             return call
         self.calls.add(call)
@@ -234,7 +235,7 @@ class Http2Channel:
         """Changes the keep-alive, also for an open connection."""
         self._keepalive = keepalive
         if self._connection is not None:
-            # `origin` holds per-connection state. Its `keepalive` overrides the connection's initial one.
+            # `origin.keepalive` overrides the settings that the connection was created with.
             self._connection.origin.keepalive = keepalive
 
     @property
@@ -243,7 +244,7 @@ class Http2Channel:
         return self._connection is not None and self._connection.accepts_calls
 
     async def close(self) -> None:
-        """Cancels all calls, and closes the connection."""
+        """Cancels all calls, which leaves the connection idle, and closes it."""
         self._closed = True
         for call in tuple(self.calls):
             call.end(Code.CANCELLED, "the channel was closed")

@@ -60,6 +60,7 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
     not programmed while one of its certificates has expired or is not valid yet.
     """
     listeners = {each.name: _listener_programmed(plan, each, observed) for each in plan.listeners}
+    # `each.resolved` is the listener's condition ResolvedRefs, regardless of its certificates' dates.
     resolved_refs = {each.name: each.resolved for each in plan.listeners}
     certificate_errors = []
     for listener in plan.listeners:
@@ -71,7 +72,7 @@ def programmed_status(plan: GatewayPlan, observed: ObservedGateway) -> Programme
             [], ConditionValue(False, "Invalid", plan.accepted.message), listeners, resolved_refs
         )
     addresses = [*_node_addresses(plan, observed), *_service_addresses(plan, observed)]
-    # The requested addresses are the values of the Gateway's spec.addresses.
+    # `requested_addresses` has the values of the Gateway's spec.addresses.
     unusable = [each for each in plan.requested_addresses if each not in addresses]
     unserved = [(name, condition) for name, condition in listeners.items() if not condition.is_true]
     notes = [f'The listener "{name}" is not served. {condition.message}' for name, condition in unserved[:1]]

@@ -6,8 +6,8 @@ plugins look up the related objects through `self._lookups`, a cache of the stor
 runs after a mutating webhook has patched the object.
 
 A write through the REST API is "strict", and gets exactly Kubernetes' behaviour. Writes by controllers and
-through Orchestra's own gRPC API are not strict: those that succeeded in the earlier release 0.4.0 must still
-succeed. `request.refuse_if_strict` fails a strict write, and lets any other continue with a warning.
+through Orchestra's own gRPC API are not strict: for backward compatibility, any that Orchestra 0.4.0 accepted
+must succeed. `request.refuse_if_strict` fails a strict write, and lets any other continue with a warning.
 """
 
 from collections.abc import Callable
@@ -36,9 +36,9 @@ class DefaultTolerations(Plugin["core.Pod"]):
     operations = (CREATE, UPDATE)
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
-        # Unlike Kubernetes, Orchestra evicts pods from an unreachable node without waiting for the default
-        # toleration's 300 seconds. It does wait if the pod's manifest has that same toleration. To tell the
-        # two cases apart, this call sets the annotation orchestra.dev/own-toleration in the second case.
+        # Unlike Kubernetes, Orchestra evicts pods from an unreachable node after --node-eviction-grace, and
+        # ignores the default toleration's 300 seconds. But it honors the same toleration if the manifest has
+        # it. To tell the two apart, this call marks such a pod with an annotation.
         default_tolerations.add_defaults(request.obj, request.old)
 
     async def mutate_again(self, request: "Request[core.Pod]") -> None:
@@ -166,7 +166,8 @@ class PodRuntimeClass(LookupPlugin["core.Pod"]):
             # pod, or asks for a sandboxed runtime such as gVisor or Kata, which Orchestra's nodes lack.
             runtime_classes.admit(pod, found)
             if found is not None:
-                # There is a warning if Orchestra's nodes do not provide the class's handler.
+                # With any other handler that the nodes lack, the pod runs on Orchestra's built-in runtime,
+                # and the client gets a warning.
                 warning = runtime_classes.handler_warning(found.handler)
                 if warning:
                     request.write_options.warn(f"spec.runtimeClassName: {warning}")
