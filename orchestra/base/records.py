@@ -20,7 +20,7 @@ _T = TypeVar("_T")
 _ORDER_OPERATORS: Final = {"__lt__": "<", "__le__": "<=", "__gt__": ">", "__ge__": ">="}
 _OPERATORS: Final = {"__eq__": "==", **_ORDER_OPERATORS}
 # The default of an argument of `__init__` whose field has a `default_factory`.
-_FROM_FACTORY: Final = object()
+_UNSET: Final = object()
 
 
 class _LazyMethod:
@@ -72,7 +72,7 @@ def _tuple_source(variable: str, fields: list[Field[object]]) -> str:
 
 def _init_globals(fields: tuple[Field[object], ...]) -> dict[str, object]:
     """Returns the globals of the generated `__init__`. The prefix `__` avoids clashes with field names."""
-    names = {"__set": object.__setattr__, "__unset": _FROM_FACTORY}
+    names = {"__set": object.__setattr__, "__unset": _UNSET}
     for each in fields:
         if each.default_factory is not MISSING:
             names[f"__factory_{each.name}"] = each.default_factory
@@ -112,7 +112,8 @@ def _init_source(cls: Any, fields: tuple[Field[object], ...]) -> str:
 def _freeze(cls: Any, has_slots: bool) -> None:
     """Makes instances immutable.
 
-    As with the standard decorator, an instance of a subclass may still set attributes that are not fields.
+    As with the standard decorator, there is one exception: an instance of a subclass may set attributes that
+    are not fields.
     """
 
     def refuse_assignment(self: Any, name: str, value: object) -> None:

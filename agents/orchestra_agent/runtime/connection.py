@@ -20,7 +20,7 @@ _DESCRIPTORS_MAX = 16
 class SpawnerConnection:
     """A connected Unix socket on the running event loop.
 
-    The connection fails if more than 3 * FRAME_MAX bytes have been received and not yet read.
+    To bound its memory, the connection fails if more than 3 * FRAME_MAX received bytes wait for `read`.
     """
 
     def __init__(self, spawner: socket.socket) -> None:

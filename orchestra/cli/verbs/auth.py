@@ -28,9 +28,9 @@ async def _can_i(session: Session) -> int:
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
     if (kind := await _resolve_kind(session, resource)) is not None:
-        # `.resource` is the plural name with the API group, such as `deployments.apps`. A "view" serves a
-        # kind under another API group or version: `events.events.k8s.io` is a view of `events`. If the user
-        # named a view, RBAC must be checked for the view's group.
+        # `.resource` is the plural name with the API group, such as `deployments.apps`. Some kinds are also
+        # served in another API group or version, called a "view": `events.events.k8s.io` for `events`. If
+        # the user named a view, RBAC must be checked for the view's group.
         resource = (view_named(resource) or kind).resource
         if not kind.namespaced:
             # A request for a Namespace counts as a request within that namespace.

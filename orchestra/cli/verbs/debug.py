@@ -32,7 +32,7 @@ def _random_suffix() -> str:
 def _container_from_flags(session: Session, name: str) -> core.Container:
     """Builds the debug container. Without an image and a command, it runs `sh`.
 
-    Unlike in Kubernetes, a container needs no image: it then runs a program that is installed on the node.
+    Unlike in Kubernetes, the image is optional. Without one, the command must be installed on the node.
     """
     options = session.options
     command = session.trailing_arguments or ([] if options.image else [_SHELL])

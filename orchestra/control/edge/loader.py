@@ -87,7 +87,7 @@ class EdgeLoader:
             while unstarted:
                 await self._changed.wait()
                 await self._start_needed_parts(unstarted, tasks)
-            # The supervisor restarts crashed tasks instead of failing, so this waits until cancellation.
+            # Each task is restarted if it crashes, so none ever fails and this waits until cancellation.
             await tasks.wait_for_failure()
 
     async def _catch_up(self) -> None:

@@ -51,7 +51,7 @@ _ORDERS: Final = {
     "events": "LAST SEEN,TYPE,REASON,OBJECT,SUBOBJECT*,SOURCE*,MESSAGE,FIRST SEEN*,COUNT*,NAME*",
     "serviceaccounts": "NAME,SECRETS,AGE",
 }
-# The columns whose definition has the format "name". "Attacher" is the CSI driver of a VolumeAttachment.
+# The columns that Kubernetes declares with `format: name`. "Attacher" is a column of VolumeAttachments.
 _NAME_COLUMNS: Final = ("Name", "Attacher")
 
 

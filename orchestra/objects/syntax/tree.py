@@ -60,8 +60,8 @@ class TreeNode:
     keys: dict[str, int] = field(default_factory=dict)
     # For a list: the node of each item.
     items: "list[TreeNode]" = field(default_factory=list)
-    # The size of the subtree with all aliases expanded: its number of values, the total length of its
-    # scalars, and its number of levels.
+    # The size of the subtree with all aliases expanded: its number of values and keys, the total length of
+    # its scalars, and its number of levels.
     values: int = 1
     text_bytes: int = 0
     height: int = 1
@@ -116,7 +116,7 @@ def unreadable_document(problem: Unreadable) -> Document:
 
 @dataclass(slots=True)
 class Budget:
-    """How many more values the current document may have, and how much more aliases may expand to."""
+    """The remaining limits: on the values of the current document, and on what YAML aliases may add."""
 
     values: int = DOCUMENT_VALUES_MAX
     expanded_values: int = EXPANDED_VALUES_MAX

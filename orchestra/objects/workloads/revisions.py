@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps
 
-# The keys of the annotations with a ReplicaSet's revision number, and with the reason for a change.
+# The annotation with a ReplicaSet's revision number.
 REVISION = "deployment.kubernetes.io/revision"
 CHANGE_CAUSE = "kubernetes.io/change-cause"
 # `rollout restart` sets this annotation of the pod template to the current time, to force a new revision.

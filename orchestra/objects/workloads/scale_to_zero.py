@@ -1,8 +1,8 @@
 """The annotations of scale to zero, an Orchestra feature (docs/scale-to-zero.md), and helpers to read them.
 
 A workload that opts in is scaled to zero replicas when its Services have been idle for a while. It is then
-said to sleep. When a connection arrives, the node's agent (Orchestra's kubelet and kube-proxy) holds it,
-which means that it keeps it waiting until a pod is ready. The workload then wakes: it gets its replicas back.
+said to sleep. When a client connects, the node's agent (Orchestra's kubelet and kube-proxy) *holds* the
+connection: the client waits until a pod is ready. Meanwhile the workload wakes: it gets its replicas back.
 The controllers, the agents, the APIs and the command line share this module.
 """
 
@@ -13,10 +13,9 @@ from typing import Any, Final
 SLEEP_AFTER: Final = "orchestra.dev/sleep-after"
 # On a sleeping workload: the number of replicas with which it wakes.
 ASLEEP: Final = "orchestra.dev/asleep"
-# A value of ASLEEP that means "the user has asked for 0 replicas". It is needed because scaling a sleeping
-# workload to 0 would otherwise change nothing in the object. The API server sets it on its in-memory copy,
-# and a later step of the same request removes the annotation before the object is stored. Connections then no
-# longer wake the workload.
+# A temporary value of ASLEEP. If a user scales a sleeping workload to 0, connections must no longer wake it.
+# But its spec.replicas is 0 already, so the API server marks such an update with this value. Before storing
+# the object, `scale_to_zero_updates.py` sees the value and removes the annotation.
 STAYS_DOWN: Final = "0"
 # On an EndpointSlice: "true" if the Service's workload has opted in, whether it sleeps now or not. Agents
 # track the traffic of such a Service, and hold its connections while it has no ready endpoint.

@@ -34,9 +34,9 @@ from orchestra.store.raft.progress import OutgoingSnapshot, Progress, ProgressSt
 from orchestra.store.raft.replication import advance_commit
 from orchestra.store.raft.state import IncomingSnapshot, RaftState
 
-# Each resend makes the wait before the next one an election timeout longer. This is the most such increases.
+# Each resend makes the wait before the next one an election timeout longer, up to this many times.
 _RESEND_BACKOFF_MAX = 4
-# Each refusal doubles the delay before the follower's next snapshot. This is the most such doublings.
+# Each refusal doubles the delay before the follower's next snapshot, up to this many times.
 _REFUSAL_BACKOFF_MAX = 4
 # The transfer to a follower that does not respond ends after this many election timeouts, because the leader
 # has to keep the snapshot's data in memory for as long as the transfer lasts.
@@ -47,8 +47,8 @@ _SILENT_TIMEOUTS_MAX = 60
 
 def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
     """Accepts the chunk if it is the next one expected. The last chunk starts the installation."""
-    # `pending_snapshot` is a snapshot that has arrived completely, and is not installed yet. A member is
-    # "stalled" while its disk is full or hangs.
+    # `pending_snapshot` is a snapshot that has arrived completely, and is not installed yet. `stalled` is
+    # true while this member's disk is full or hangs.
     if state.pending_snapshot is not None or state.stalled:
         return
     log = state.log
@@ -232,8 +232,8 @@ def _send_chunk(state: RaftState, node: int, outgoing: OutgoingSnapshot, chunk: 
 def tick_snapshots(state: RaftState) -> None:
     """Resends unacknowledged chunks to active followers after an election timeout, then less often.
 
-    Once per election timeout, the leader checks that it still has a quorum, and resets each follower's
-    `recent_active`. A follower `is_active` if it has responded since the check before the last one.
+    A follower `is_active` if the leader has heard from it lately. Each response sets its `recent_active`,
+    which keeps it active for between one and two election timeouts.
     """
     for node, progress in state.followers.items():
         outgoing = progress.outgoing_snapshot

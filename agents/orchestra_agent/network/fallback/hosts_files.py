@@ -1,9 +1,9 @@
 """Keeps the names of Services up to date in the /etc/hosts of running pods, as a replacement for cluster DNS.
 
-This applies to pods in the machine's network namespace, if cluster IPs do not work there. On a node that
-cannot give pods their own IPs, that is every pod, even without `hostNetwork`. `LoopbackServices` proxies each
-Service at a loopback address, and this module maps the Service's name to that address. The node agent has one
-`HostsFiles`, which `loader.py` creates.
+The node agent (Orchestra's kubelet) uses this if no nftables rules translate cluster IPs in the host's
+network namespace. That affects pods with `hostNetwork`, and all pods of a node that cannot give pods their
+own IPs. `LoopbackServices` then proxies each Service at a loopback address, and this module maps the
+Service's name to that address.
 """
 
 import asyncio

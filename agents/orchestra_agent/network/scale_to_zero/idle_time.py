@@ -65,7 +65,7 @@ def _ms_since_last_use(
             # USED_SECONDS is the full timeout of an element.
             age_ms_by_key[key] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
-        # A frontend that has not been added to the set yet gets an idle time of 0.
+        # The agent adds frontends to the set, used or not. One that it has not added yet is not idle.
         name: min(age_ms_by_key.get(_element_key(each), 0) for each in watched.frontends)
         for name, watched in services.items()
     }

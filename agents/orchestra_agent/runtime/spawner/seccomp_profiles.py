@@ -85,7 +85,10 @@ def _action(profile: dict[str, Any], action_key: str, errno_key: str) -> int:
 
 
 def _add_architecture(library: ctypes.CDLL, context: ctypes.c_void_p, name: str) -> None:
-    """Lets a filter accept an architecture, such as 32-bit x86. Calls of any other one kill the program."""
+    """Lets a filter accept system calls of an additional CPU architecture, such as 32-bit x86.
+
+    A system call of an architecture that the filter does not have kills the program.
+    """
     library.seccomp_arch_resolve_name.restype = ctypes.c_uint32
     architecture = library.seccomp_arch_resolve_name(name.removeprefix("SCMP_ARCH_").lower().encode())
     if not architecture:

@@ -49,7 +49,7 @@ _FLUSH_SECONDS: Final = 1.0
 class PortForwardHandler:
     """The handler of `pods/portforward`. It reaches the agents of the pods' nodes through `pod_streams`.
 
-    Each forwarded connection counts against the limit on how many watches and streams one user may have open.
+    Each forwarded connection counts as one toward the user's limit on open watches and streaming requests.
     """
 
     def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
@@ -65,7 +65,7 @@ class PortForwardHandler:
             protocol = choose_protocol(request, (_TUNNELLED_PROTOCOL, *PROTOCOLS_V4))
             if protocol != _TUNNELLED_PROTOCOL:
                 return await self._over_channels(call, protocol)
-            # `is_bulk` allows larger messages, and makes `close` wait longer for a client that reads slowly.
+            # With `is_bulk`, the WebSocket accepts larger messages, and waits longer for the client at close.
             transport = websocket_transport(await request.websocket(protocol, is_bulk=True))
         else:
             transport = await upgrade_to_spdy(request, choose_spdy_protocol(request, (_PROTOCOL,)))
@@ -117,8 +117,8 @@ class PortForwardHandler:
         with contextlib.suppress(ConnectionError), contextlib.ExitStack() as cleanup:
             cleanup.callback(data.inbox.discard)
             try:
-                # CALLER holds the user of the current request. `count_stream` adds one to that user's open
-                # streams, or raises an ApiError at the limit.
+                # CALLER holds the user of the current request. `count_stream` counts this TCP connection
+                # toward that user's limit, or raises an ApiError if the limit is reached.
                 uncount_stream = CALLER.get().count_stream()
                 cleanup.callback(uncount_stream)
                 # `tunnel_to` connects to the pod's port, and copies the client's bytes from `data.inbox` to
@@ -156,7 +156,7 @@ class _SpdyForward:
                 # This reads frames until the client disconnects, and calls `_accept` for each new stream.
                 await self._connection.listen()
             except ConnectionError:
-                # This aborts the HTTP request that was upgraded to SPDY.
+                # Drop the client's connection, which began as this HTTP request.
                 self._call.request.abort()
             for task in self._running:
                 task.cancel()

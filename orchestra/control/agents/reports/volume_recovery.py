@@ -3,7 +3,7 @@
 The store is the control plane's database, like etcd. Orchestra provisions volumes itself, as folders on the
 nodes. Each node keeps on its disk the last PersistentVolume object that it has seen for each of its volumes:
 its *record*. If the control plane sends an older version or lacks the volume, the node agent sends a
-`VolumeReport`. Its field `held` is the record, and `has_data` tells whether the volume's data is on the
+`VolumeReport`, with the record in the field `held`. Its `has_data` tells whether the volume's data is on the
 node's disk. `volumes.py` in this package then applies these functions, which do no I/O.
 
 A volume's version, unlike a resourceVersion, can be compared across a restore. It is the tuple of a
@@ -11,10 +11,10 @@ A volume's version, unlike a resourceVersion, can be compared across a restore. 
 snapshot) and the `size`. `advance(volume, beyond=other)` raises the volume's version above both its present
 one and the version `other`. With `new_data=True` it also increments the generation.
 
-The annotation COPIES lists a volume's snapshots, and its *replica*: a standby copy on another node, which has
-the name REPLICA. It also has a queue of *chores* (`Cleanup`), each a task for one node. A chore either
-deletes folders, or has a `Copy` (a snapshot or the replica) in its field `keep`. In that case the node keeps
-its outdated data of the volume as that copy, by renaming the data's folder.
+The annotation COPIES lists a volume's snapshots, its *replica* (a standby copy on another node), and a queue
+of *chores* (`Cleanup`). Each snapshot is a `Copy`, and so is the replica, whose name is always REPLICA. A
+chore is a task for one node: to delete folders or, if its field `keep` has a `Copy`, to turn the node's
+outdated data of the volume into that copy by renaming the data's folder.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
 begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
@@ -192,7 +192,8 @@ def _set_aside(volume: storage.PersistentVolume, copies: Copies, node: str, now_
     """
     version = version_of(volume)
     name = f"{SET_ASIDE}{version.generation}-{version.serial}"
-    # A `Copy` has a name, a node, a path within the volume's folder, and the Unix time at which it was made.
+    # The arguments are the name, the node, the path relative to the directory in which the node keeps this
+    # volume's data and copies, and the Unix time.
     kept = Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name}", now_ns // NS_PER_SECOND)
     # `what` names the data in the Kubernetes Event that reports the chore to the user.
     copies.chores.insert(0, Cleanup(node, what="its own data of the volume", keep=kept))

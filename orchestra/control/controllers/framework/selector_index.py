@@ -83,8 +83,9 @@ class PodSelectorIndex:
         # `exact()` has the labels for which the selector requires one specific value.
         tags = _tags(key[0], tuple(selector.exact().items()))
         label_tags = tags[1:]
-        # Any one of the required labels would do, since a matching group has them all. The least used one
-        # keeps the index's entries short. A selector without such labels is indexed under its namespace.
+        # Any one of these labels would do, since a matching group has them all. Choose the tag with the
+        # fewest selections, because a new group is compared with all selections under its tags. A selector
+        # without such labels is indexed under its namespace.
         tag = min(label_tags or tags, key=lambda each: len(self._selections_by_tag.get(each, ())))
         selection = _Selection(key, selector, handler, tag)
         self._selections_by_tag.setdefault(tag, {})[selection] = None

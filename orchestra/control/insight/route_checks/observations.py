@@ -39,7 +39,7 @@ class Observation:
 
     # BAD: requests fail. BUSY: a warning, or something in progress. IDLE: inactive on purpose. WELL: healthy.
     state: pb.State.ValueType
-    # The message for the user, in whole sentences. It does not name the checked object: "It has a fault."
+    # The message for the user, in whole sentences. It calls the checked object "it", not by its name.
     text: str
     # The RBAC permissions that a user needs to see the text and the advice, besides reading the object.
     # Each `Attributes` is a verb, an API group, a resource and a namespace.

@@ -74,7 +74,7 @@ def _validate_matches_field(
 
 
 def validate_annotations_update(errors: FieldErrors, new: Mapping[str, str], old: Mapping[str, str]) -> None:
-    """Checks that an update keeps the mirror and AppArmor annotations, which the node has already applied."""
+    """Checks that an update of a pod leaves the mirror and AppArmor annotations unchanged."""
     for key in sorted({*new, *old}):
         if (key == MIRROR or key.startswith(APP_ARMOR_ANNOTATION_PREFIX)) and new.get(key) != old.get(key):
             errors.forbidden(f"metadata.annotations[{key}]", "may not be added, changed or removed")

@@ -8,9 +8,9 @@ reads the cache and returns (credentials to write, credentials to remove), and i
 A credential has a public key, a bearer token, or both. Of a token, only the ID and the hash are stored. A
 node's credential has a public key, and two further fields:
 
-- `token` is the ID of the join token that the node used.
-- `version` records which of the cluster's CA certificates the node has stored. It is empty until the node
-  first reports them, and changes when the node gets new ones in a rotation of the CA.
+- `token` is not a bearer token, but the ID of the join token that the node used.
+- `version` is a string made of the IDs of the cluster's CA certificates that the node has stored. It is empty
+  until the node first reports them, and changes when the node gets new ones in a rotation of the CA.
 """
 
 import os
@@ -142,7 +142,8 @@ class CredentialManager:
             if any(each.id == new.id for each in before):
                 return (), ()
             used = self._token_after_use(token)
-            # Whether another machine has just joined under this name, and has not set its `version` yet.
+            # Whether another machine has just joined under this name, and has not yet reported its CA
+            # certificates.
             is_reserved = any(
                 not each.version and each.created_seconds > new.created_seconds - _NAME_RESERVATION_SECONDS
                 for each in before
@@ -169,6 +170,7 @@ class CredentialManager:
         if not token:
             return []
         credential = self._cache.by_id.get(token)
+        # A `uses_max` of 0 means any number of uses.
         if credential is None or 0 < credential.uses_max <= credential.uses:
             state = "was revoked" if credential is None else "is used up"
             raise Unauthorized(
@@ -223,7 +225,7 @@ def _validate(wanted: Credential, ttl_seconds: int) -> None:
     for text in (wanted.name, *wanted.groups):
         if len(text) > _NAME_CHARS_MAX or not text.isprintable():
             raise BadRequest(f"a name has at most {_NAME_CHARS_MAX} printable characters, got {text[:64]!r}")
-        # SUPERUSERS is the group system:masters.
+        # Names that begin with "system:" are reserved, but a user may be in SUPERUSERS (system:masters).
         if wanted.type == Credential.USER and (
             not text or (text.startswith("system:") and text != SUPERUSERS)
         ):

@@ -6,13 +6,13 @@ resources that `orchestra cluster encrypt` has added. The master's `ObjectStore`
 An encrypted value consists of `_MARKER`, the number of the encryption key in two bytes, and the ciphertext.
 So reads recognize it by `_MARKER`, whatever its resource is. The encryption keys are the list `secret_keys`
 in the cluster's keyring, and new values use the newest one. `seal` and `unseal` encrypt and decrypt, with the
-store key as associated data.
+entry's key in the store, such as /registry/secrets/default/db, as associated data.
 
 `Trust` is the cluster's record of its security settings, and `MasterKeys` holds the newest `Trust` and
 keyring that this master (control plane server) has seen. `Trust.version` grows with each change.
 `Trust.encrypted` lists the resources that are encrypted in addition to Secrets. `Trust.stage` is an ordered
-enum of the steps in which a cluster turns security on: OPEN, PREPARING, MOVING (to TLS and encryption), and
-SECURE. Writes are encrypted from MOVING on.
+enum of the steps in which a cluster turns on TLS and encryption: OPEN, PREPARING, MOVING, and SECURE. Writes
+are encrypted from MOVING on.
 """
 
 import asyncio
@@ -61,9 +61,9 @@ def key_number(value: bytes) -> int:
     return int.from_bytes(value[len(_MARKER) : _HEAD_BYTES]) if value.startswith(_MARKER) else 0
 
 
-def decrypt_value(kv: KeyValue, key: bytes) -> bytes:
-    """Returns the plain text of an encrypted value. `key` is the encryption key. Raises: ValueError."""
-    return unseal(key, kv.value[_HEAD_BYTES:], kv.key)
+def decrypt_value(kv: KeyValue, encryption_key: bytes) -> bytes:
+    """Returns the plain text of an encrypted value. Raises: ValueError."""
+    return unseal(encryption_key, kv.value[_HEAD_BYTES:], kv.key)
 
 
 def is_plaintext_object(value: bytes) -> bool:
@@ -94,7 +94,7 @@ class EncryptedStore:
         # computed. That list only grows, so its length shows whether they are current. An empty `Trust` gives
         # the prefix of Secrets alone.
         self._encrypted_prefixes = encrypted_resources.prefixes(pb.Trust())
-        self._resource_count = 0
+        self._added_resource_count = 0
 
     @property
     def revision(self) -> int:
@@ -107,9 +107,9 @@ class EncryptedStore:
 
     def _prefixes(self) -> tuple[bytes, ...]:
         count = len(self._keys.trust.encrypted)
-        if count != self._resource_count:
+        if count != self._added_resource_count:
             self._encrypted_prefixes = encrypted_resources.prefixes(self._keys.trust)
-            self._resource_count = count
+            self._added_resource_count = count
         return self._encrypted_prefixes
 
     async def range(self, request: Range) -> RangeResult:
@@ -117,7 +117,7 @@ class EncryptedStore:
         result = await self._store.range(request)
         for first in range(0, len(result.kvs), _VALUES_PER_STEP):
             if first:
-                # Yields to the event loop if tasks that build API responses have used up their time slice.
+                # Lets other tasks run if this event loop iteration has spent its time for long API responses.
                 await yield_if_due(for_response=True)
             if _has_encrypted(result.kvs[first : first + _VALUES_PER_STEP]):
                 return await self._decrypt_all(result)

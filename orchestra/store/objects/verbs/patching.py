@@ -5,8 +5,8 @@ an apply: the three-way merge of client-side `kubectl apply`, which Orchestra's 
 
 A `Resource` is a kind in one API version, such as autoscaling/v1 of HorizontalPodAutoscaler. Its methods
 `from_stored` and `to_stored` convert objects from and to the version in the store, and its attribute `stored`
-is the Kind in the store. `write_options.view` is the Resource that the request addresses, or None if that is
-simply the stored version. A variable named `form` is that Resource too.
+is the Kind in the store. `write_options.view` and the variables named `form` hold the Resource that the
+request addresses, or None if that is simply the stored version.
 
 `write_options.strict` asks for exactly Kubernetes' behaviour and error messages. All REST writes are strict.
 So are gRPC writes of custom resources, while those of built-in kinds are more tolerant by default. It is
@@ -156,7 +156,7 @@ def patched_scale(
     )
     if write_options.strict:
         check_same_name(scale.metadata, old.metadata)
-    # `current_replicas` would be a precondition on the old number of replicas. A patch has none.
+    # A patch does not require the object to have a certain number of replicas, so `current_replicas` is None.
     return with_scale(old, scale, current_replicas=None, version=write_options.view)
 
 
@@ -192,7 +192,8 @@ def _apply_patch(
     elif write_options.strict and patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
     reports_unknown_fields = write_options.unknown_fields != "Ignore"
-    # With `null_items`, a null in a list is read as the zero value of the list's items.
+    # The argument `strict` of `decode` only makes it report unknown fields. With `null_items`, a null in a
+    # list is read as the zero value of the list's items.
     decoded = decode(type(old), body, strict=reports_unknown_fields, null_items=write_options.strict)
     problems = [*decoded.problems]
     if patch_type == "strategic" and not write_options.strict:
@@ -251,7 +252,10 @@ def _check_type(
 
 
 def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions) -> dict[str, Any]:
-    """Returns the JSON to apply a patch to. Only a JSON patch, which can read managedFields, gets those."""
+    """Returns the JSON to apply a patch to.
+
+    It includes managedFields only for a JSON patch, whose operations, such as `test`, can read them.
+    """
     if patch_type == "json":
         # The store keeps managedFields compressed, so they are expanded first. Unlike `to_json`,
         # `served_json` writes empty fields just where kube-apiserver does, such as `resources: {}`.
@@ -271,7 +275,8 @@ def _report_problems(
     """Refuses a patched object that does not decode, and applies fieldValidation to other problems."""
     refuses_unknown = write_options.unknown_fields == "Strict"
     unknown = [each for each in problems if each.reason == UNKNOWN]
-    # Unless the write is `strict`, a refused unknown field is an ordinary violation, like a malformed field.
+    # Without `write_options.strict`, fieldValidation=Strict reports unknown fields here, together with the
+    # malformed ones. With it, they get Kubernetes' "strict decoding error" below.
     if wrong := [
         each for each in problems if each.reason != UNKNOWN or (refuses_unknown and not write_options.strict)
     ]:
@@ -325,7 +330,7 @@ def _last_applied(obj: ApiObject, manifest: dict[str, Any]) -> str:
         manifest = {**manifest, "data": dict.fromkeys(manifest["data"], "")}
     text = _json(manifest)
     if len(text) > LAST_APPLIED_LENGTH_MAX:
-        manifest = _without_long_texts(manifest)
+        manifest = _without_long_strings(manifest)
         text = _json(manifest)
     if len(text) > LAST_APPLIED_LENGTH_MAX and schema_of(type(obj)).is_custom:
         text = _json(_without_items(manifest))
@@ -343,18 +348,18 @@ def _json(data: Any) -> str:
     return large_json.encoder(sort_keys=True, ensure_ascii=False)(data) + "\n"
 
 
-def _without_long_texts(value: Any) -> Any:
+def _without_long_strings(value: Any) -> Any:
     if isinstance(value, dict):
         # A CustomResourceDefinition's openAPIV3Schema is left out. It can have megabytes, and an apply
         # replaces it as a whole.
         return {
             key: ""
             if isinstance(inner, str) and len(inner) > LONG_STRING_LENGTH
-            else _without_long_texts(inner)
+            else _without_long_strings(inner)
             for key, inner in value.items()
             if key != "openAPIV3Schema"
         }
-    return [_without_long_texts(item) for item in value] if isinstance(value, list) else value
+    return [_without_long_strings(item) for item in value] if isinstance(value, list) else value
 
 
 def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:

@@ -54,7 +54,7 @@ class Standby:
         self._due_at = self._due_at or time.monotonic() + _SETTLE_S
 
     def prepare_early(self) -> None:
-        """Makes a scheduled preparation due now. Call it when the spawner has time to spare."""
+        """Makes a scheduled preparation due now, to use the time spent waiting for a process to exit."""
         self._due_at = min(self._due_at, time.monotonic())
 
     def prepare(self, forker: Forker) -> None:

@@ -41,7 +41,8 @@ class ClaimObserved:
 
     # The volume in the claim's volumeName, if it exists.
     named_volume: Volume | None = None
-    # The volumes whose claimRef has the claim's namespace and name.
+    # The volumes whose claimRef has the claim's namespace and name. The uid in the claimRef may still be
+    # empty, or be that of an earlier claim with this name.
     reserved: Sequence[Volume] = ()
     # The volumes without a claimRef.
     free: Sequence[Volume] = ()
@@ -84,7 +85,8 @@ def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
         )
     # Before the claim disappears, record its deletion in the volume's annotation CLAIM_DELETED. Unlike in
     # Kubernetes, a missing claim alone does not trigger the reclaim policy Delete, because a claim can also
-    # be missing after the cluster was restored from an older backup.
+    # be missing after the cluster was restored from an older backup. The annotation's value consists of the
+    # uids of the volume and the claim.
     for volume in observed.reserved:
         is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
         if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:
@@ -171,7 +173,7 @@ def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) ->
     name = volume.metadata.name = f"pvc-{claim.metadata.uid}"
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
-    # The volume's files will be in FOLDER/NAME/data on the node. The StorageClass may set FOLDER.
+    # The directory on the node that contains the volumes of this StorageClass.
     folder = volumes.folder_of(storage_class)
     spec = volume.spec
     spec.persistentVolumeSource.local.path = f"{folder}/{name}/{volumes.DATA_FOLDER}"
