@@ -22,7 +22,7 @@ Propagation = Literal["Background", "Foreground", "Orphan"]
 class ObjectList(Generic[ObjectT_co]):
     """Objects of one kind at one revision.
 
-    revision: the list's revision. A watch that starts from it misses no change.
+    revision: the revision at which the objects were read. A watch that starts from it misses no change.
     continue_: the token for the next page; "" on the last page.
     remaining: how many objects are on later pages; None if the server does not know.
     """

@@ -2,7 +2,7 @@
 
 The virtual IP (flag `--virtual-ip`) is one address for all masters, the control-plane servers. In
 `orchestra/master/virtual_ip.py`, the masters elect one of themselves, which then adds the address to its own
-machine with this module. So that machine's kernel answers ARP and NDP for it. The address has a short
+machine with this module. That machine's kernel then answers ARP and NDP for it. The address has a short
 lifetime, so the kernel removes it if the master is killed or frozen and stops renewing it.
 """
 
@@ -81,7 +81,7 @@ class LocalVirtualIp:
         offset, signature = _REPLY_SIGNATURES[frame.ether_type]
         with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0) as prober:
             # Classic BPF: (opcode, instructions to skip if true, instructions to skip if false, operand).
-            # LOAD_HALF loads 16 bits, and RETURN accepts that many bytes of the frame.
+            # LOAD_HALF loads 16 bits. RETURN's operand is how many bytes of the frame to keep; 0 drops it.
             only_replies = [
                 (LOAD_HALF, 0, 0, offset),
                 (JUMP_IF_EQUAL, 0, 1, signature),

@@ -62,7 +62,7 @@ log = get_logger("master")
 
 STOP_GRACE_SECONDS = 1.0
 # How long the API server waits for a writable store. After that it starts anyway, so that an operator can
-# list the members and see which are missing.
+# list the members of the Raft group and see which are missing.
 WRITABLE_SECONDS = 2.0
 # How many of this machine's addresses are offered to clients, if the master advertises none.
 _ADDRESSES_MAX = 8
@@ -101,11 +101,11 @@ def tune_process() -> None:
     raise_open_files_limit()
     # Threads allocate from glibc's main arena, because every other arena retains free memory.
     use_one_malloc_arena()
-    # Make long-running loops yield to the event loop after a time, instead of after a number of steps.
+    # Make long-running loops yield to the event loop by elapsed time, instead of by a count of their steps.
     use_timed_budgets()
     # While a thread computes, the event loop waits this long for the GIL after each system call.
     sys.setswitchinterval(0.0005)
-    # Expensive regular expressions are compiled and matched in a worker process.
+    # CEL's regular expressions that may be slow to compile are compiled and matched in a worker process.
     PatternWorker.ask = _ask_pattern_worker
 
 
@@ -164,7 +164,7 @@ async def serve(
         parts.consume_planned_stop = planned_stop.consume
         parts.registry.start(supervisor)
         await _wait_writable(parts.objects, backend.gate.keys, network)
-        # This task watches the ServiceCIDRs, in which the address ranges are stored.
+        # This task watches the ServiceCIDRs. Orchestra stores the pod ranges there too, as annotations.
         supervisor.start("ranges", network.follow)
         # This task follows the CustomResourceDefinitions, and serves their kinds.
         supervisor.start("definitions", parts.objects.defined.run)
@@ -177,9 +177,9 @@ async def serve(
                 from orchestra.master.virtual_ip import start_virtual_ips
 
                 await start_virtual_ips(parts)
-            # This task discards the marker of a graceful stop as soon as another master is the leader.
+            # Once another master is the leader, this task makes `consume` ignore the earlier graceful stop.
             supervisor.start("planned-stop", planned_stop.watch, restart=False)
-            # `forget` drops the task from the supervisor's status once it has finished.
+            # This leaves the task running, but drops it from the supervisor's status when it has finished.
             supervisor.forget("planned-stop")
             supervisor.start("control-plane", partial(run_control_plane, parts))
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
@@ -275,7 +275,7 @@ async def assemble(
                 backend.members,
             ),
         )
-        # This task sends the records of `changes` to the leader, which keeps the dashboard's history.
+        # This task sends the records of `changes` ("marks") to the leader, for the dashboard's history.
         send_to_leader = server.insight.report_marks
         supervisor.start("changes", partial(changes.run, send_to_leader))
         parts.objects = objects
@@ -343,7 +343,7 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
             # The keyring has the secret keys. A cluster without access control ("not secure") needs none.
             await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
             await network.initialize()
-            # `guarded` returns a store for Orchestra's own writes. `guards` are preconditions of each write.
+            # `guarded` returns the ObjectStore for Orchestra's own writes, here without extra preconditions.
             await objects.guarded(guards=()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers"

@@ -47,7 +47,7 @@ def is_assigned(address: str) -> bool:
 
 
 def source_address(masters: Sequence[str]) -> str:
-    """Returns the source address of the route to the first master that has one, or "". It blocks.
+    """Returns this machine's source address for the first master to which it has a route, or "". It blocks.
 
     Connecting a datagram socket consults the routing table and sends nothing. Only DNS requests are sent.
     """
@@ -113,7 +113,7 @@ class NodeAddress:
     ) -> None:
         self._configured = configured
         self._masters = masters
-        # Whether the fallback to 127.0.0.1 is still allowed. It is not once the node has had an address.
+        # Whether the fallback to 127.0.0.1 is still allowed. This becomes false once an address is found.
         self._may_use_loopback = idle and not configured
         # Whether the node has fallen back to 127.0.0.1, and has found no other address since.
         self._on_loopback = False
@@ -126,8 +126,8 @@ class NodeAddress:
         """Determines the address when the agent starts."""
         self._set_address(await self._detect())
         if not self.assigned.is_set():
-            # A pod with containerPorts but no network namespace of its own listens on this address, so its
-            # start is delayed until `assigned` is set.
+            # Orchestra can run pods without network namespaces. Such a pod's containerPorts are on this
+            # address, so its start is delayed until `assigned` is set.
             log.warning(
                 "this machine does not have the node's address yet: pods that declare ports wait for it",
                 address=self._configured or "any",

@@ -51,8 +51,8 @@ def backup_settings(options: Any) -> BackupSettings | None:
     if isinstance(location, Path):
         _reject_flags(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
         location = location.absolute()
-        # Secrets are encrypted in a backup, so the backup folder must not also contain the encryption keys.
-        # The master keeps those in --key-file, which by default is in the data directory.
+        # Anyone who can read the backup folder could decrypt the backups' Secrets if it also had the master's
+        # encryption keys. The keys are in --key-file, which by default is in the data directory.
         if Path(options.key_file or options.data_dir).absolute().is_relative_to(location):
             raise UsageError(f"--backup-to: {location} holds the master's keys: name a folder without them")
     elif not location.credentials_file:
@@ -90,7 +90,7 @@ def _schedule(options: Any) -> "Schedule":
 def location_of(text: str, options: Any) -> Location:
     """Returns the folder or the S3 location that a text names. `options` has the values of S3_FLAGS.
 
-    Its UsageError does not quote the text, which may hold a password.
+    Raises: UsageError. The message does not quote the text, which may hold a password.
     """
     if "://" not in text:
         return Path(text)

@@ -87,8 +87,8 @@ async def _diff(session: Session) -> int:
 
 
 async def _compare(session: Session) -> int:
+    # This parses the files of -f into `applier.objects`, and their errors into `applier.loaded.problems`.
     applier = await Applier.read(session)
-    # `read` has parsed the files of -f into `applier.objects`. Any errors from that are in `loaded.problems`.
     session.warn_all(applier.loaded.problems)
     failed = bool(applier.loaded.problems)
     # For each object that would change: its file name, its live YAML and its merged YAML.
@@ -99,7 +99,7 @@ async def _compare(session: Session) -> int:
         except (Unavailable, DeadlineExceeded):
             raise
         except (ApiError, Reported) as error:
-            # `Reported` carries formatted error lines. `applier.apply` raises it for an invalid manifest.
+            # `applier.apply` raises `Reported`, an error with ready-to-print lines, for an invalid manifest.
             session.warn_all(apply_error_lines(error))
             failed = True
             continue

@@ -2,8 +2,8 @@
 
 It works like `kubectl set env`. An "edit" is `NAME=VALUE`, which sets a variable, or `NAME-`, which removes
 it. `change_all` fetches the named objects, applies a function to each, and sends the difference as a patch.
-`set.py` registers the command. A `Session` is one run of it, with its arguments, its flags (`options`), its
-output streams and its API client.
+`set.py` registers the command. A `Session` is one run of the command: its arguments, its flags (`options`),
+its output streams and its API client.
 """
 
 import re
@@ -58,7 +58,7 @@ async def _set_env(session: Session) -> int:
         raise UsageError("at least one change is required: NAME=VALUE sets, NAME- removes; --list prints")
 
     def change(obj: ApiObject) -> None:
-        # The containers and init containers of the pod or its template whose names match --containers.
+        # --containers selects by name among the containers and init containers of the pod or pod template.
         for container in containers_of(obj, options.containers):
             _update_container(container, variables, removed, overwrite=options.overwrite)
 

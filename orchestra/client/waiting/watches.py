@@ -49,7 +49,7 @@ async def watch_object_until(
 
 
 async def wait_until_deleted(client: "Client", obj: ApiObject) -> None:
-    """Waits until the object with this uid is gone. A new one of the same name does not count."""
+    """Waits until the object is gone, or has been replaced by one of the same name with another uid."""
     kind = kind_of(obj)
     uid = obj.metadata.uid
     try:

@@ -1,7 +1,7 @@
 """Parses and matches the patterns of a .dockerignore, which resemble git's but follow other rules.
 
 `folders.py` uses it to choose the files of an image. `dockerfiles.py` passes the patterns to a "builder":
-docker, podman or buildah. An "exception" is a pattern that begins with `!`, and includes paths again.
+docker, podman or buildah. An "exception" begins with `!`, and keeps paths that an earlier pattern ignores.
 
 Source: Docker's manual, "Build context"; Go's filepath.Match; the behaviour of moby/patternmatcher.
 """
@@ -54,7 +54,7 @@ class DockerIgnore:
 
     def ignores(self, path: str) -> bool:
         """Whether a path is left out: the last pattern that matches it or one of its folders decides."""
-        return next((verdict for rule, verdict in reversed(self._rules) if rule.match(path)), False)
+        return next((is_ignored for rule, is_ignored in reversed(self._rules) if rule.match(path)), False)
 
 
 def _compiled(pattern: str, *, is_exception: bool) -> re.Pattern[str]:

@@ -30,12 +30,12 @@ from orchestra.images.workspace import BuildWorkspace
 
 # Files of this size or more go into other layers than smaller files.
 _LARGE_BYTES: Final = 1 << 18
-# Small files are spread over at most this many layers, and large files over as many again.
+# The maximum number of layers for small files. Large files have the same maximum, counted separately.
 _GROUPS: Final = 16
 _CACHE_ENTRIES_MAX: Final = 1000
 # Every file in a layer gets this mtime, 1980-01-02. A program that zips files may fail on an earlier year.
 _MTIME: Final = 315_619_200
-# A cache entry: the digest and the size of the compressed layer, and its diff id.
+# A cache entry: the digest and the size of the compressed layer, and the digest of the uncompressed one.
 _CACHE_ENTRY: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]{64})")
 
 

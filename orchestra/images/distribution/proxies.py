@@ -1,6 +1,7 @@
 """Chooses the proxy for a request to an image registry, from HTTP_PROXY, HTTPS_PROXY and NO_PROXY.
 
-It follows Go's rules, so that the variables work as they do for containerd and Docker.
+It follows Go's rules, so that the variables work as they do for containerd and Docker. Unlike Go, on macOS
+and Windows it falls back to the system's proxy settings.
 
 Source: the package golang.org/x/net/http/httpproxy.
 """
@@ -31,7 +32,6 @@ def proxy_for(scheme: str, host: str, port: int) -> str | None:
     """
     name, proxy = _variable(f"{scheme}_proxy")
     if not proxy and sys.platform != "linux" and not urllib.request.proxy_bypass(host_port(host, port)):
-        # macOS and Windows have system-wide proxy settings.
         proxy = urllib.request.getproxies().get(scheme, "")
     host_without_ipv6_zone = host.partition("%")[0]
     address = _address(host_without_ipv6_zone)

@@ -64,7 +64,7 @@ GENERATED_SUFFIX_LENGTH = 5
 # Without vowels and look-alikes, so that suffixes form no words.
 SUFFIX_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 
-# Metadata that only the server sets. A create drops them.
+# Metadata that a create clears, so that the client's values are not stored.
 _SERVER_ONLY: Final = (
     "selfLink",
     "resourceVersion",
@@ -131,8 +131,8 @@ def prepare_create(obj: ObjectT, *, now_ns: int, uid: str, name_suffix: str) -> 
 def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int) -> ObjectT:
     """Returns the object that an update of `old` stores. It equals `old` if nothing changes.
 
-    subresource: "" for the object without its status, "status", or a subresource that the kind's strategy
-    declares and that writes a part of the spec, such as a pod's "resize".
+    subresource: "" updates all but the status, and "status" only the status. Any other value is a subresource
+    that the kind's strategy declares and that writes a part of the spec, such as a pod's "resize".
 
     Raises: Conflict when `new` has another uid or resourceVersion than `old`; NotFound when the kind has no
     such subresource.
@@ -142,12 +142,12 @@ def prepare_update(new: ObjectT, old: ObjectT, *, subresource: str, now_ns: int)
     check_has_subresource(kind, subresource, old.metadata.name)
     updated: ObjectT
     if not subresource:
-        updated = _content_replaced(kind, new, old, now_ns)
+        updated = _all_but_status_replaced(kind, new, old, now_ns)
         return updated
     if subresource == "status":
         updated = _status_replaced(kind, new, old)
     else:
-        updated = _part_replaced(kind, new, old, subresource)
+        updated = _subresource_fields_replaced(kind, new, old, subresource)
     # This fills in timestamps that the writer has left out, such as those of conditions.
     strategy_of(kind).set_subresource_timestamps(updated, old, now_ns)
     return updated
@@ -191,7 +191,7 @@ def _status_replaced(kind: Kind, new: Any, old: Any) -> Any:
     return updated
 
 
-def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
+def _subresource_fields_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
     """Returns a copy of `old` with the fields of `new` that the subresource writes."""
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
@@ -202,7 +202,7 @@ def _part_replaced(kind: Kind, new: Any, old: Any, subresource: str) -> Any:
     return updated
 
 
-def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
+def _all_but_status_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     """Returns a copy of `new` with the status of `old`, and with its metadata fields in _KEPT_BY_UPDATE."""
     updated = copy_of(new)
     yield_to_loop_thread()
@@ -220,8 +220,9 @@ def _content_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any:
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
     if kind in SCALE_TO_ZERO_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
-        # Orchestra can scale an idle workload to zero, and then gives it the annotation ASLEEP. An update
-        # that sets the replicas ends that sleep. So does a new pod template, which restores the replicas.
+        # Orchestra can scale an idle workload to zero, and records its replicas in the annotation ASLEEP.
+        # An update that sets the replicas removes that annotation. One that changes the pod template removes
+        # it too, and restores the recorded replicas.
         from orchestra.objects.workloads.scale_to_zero_updates import update_sleep_state
 
         update_sleep_state(updated, old)
@@ -288,7 +289,7 @@ def prepare_binding(pod: core.Pod, node_name: str, *, now_ns: int) -> core.Pod:
 
 @lru_cache(1)
 def _scheduled_status(seconds: int) -> core.PodStatus:
-    """Returns a status with only the condition PodScheduled, true since this time. Do not change it."""
+    """Returns a status with only PodScheduled, true since this time. It is cached, so do not change it."""
     since = meta.Time(seconds=seconds)
     return core.PodStatus(
         conditions=[core.PodCondition(type="PodScheduled", status="True", lastTransitionTime=since)]

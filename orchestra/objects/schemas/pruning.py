@@ -39,7 +39,7 @@ class Pruner:
         """Prunes a JSON object.
 
         keep_unknown: unknown fields are preserved.
-        is_resource: it is a Kubernetes object, whose apiVersion, kind and metadata the schema does not prune.
+        is_resource: it is a whole Kubernetes object, so its apiVersion, kind and metadata need no schema.
         """
         properties = node.properties
         # The schema in `additionalProperties`, or None.
@@ -118,8 +118,8 @@ class Pruner:
         if self._is_reporting:
             self.problems.append(FieldProblem(path_steps(link), message, reason))
         elif not self._quiet and reason != UNKNOWN:
-            # `problems` is full, perhaps of unknown fields (reason UNKNOWN), which may cause only warnings.
-            # This problem is a malformed field and must fail the write, so it overwrites the last entry.
+            # `problems` is full, perhaps only of unknown fields, which fieldValidation=Warn lets pass. This
+            # problem is a malformed field and must fail the write, so it overwrites the last entry.
             self.problems[-1] = FieldProblem(path_steps(link), message, reason)
 
     def _report_unknown(self, node: SchemaNode, key: str, link: PathLink) -> None:
@@ -140,7 +140,7 @@ class Pruner:
         # Each entry is a path prefix and its schema.
         level = [("", node)]
         for _ in range(DEPTH_MAX):
-            # This search needs no similarity test, so eight names count as one toward _COMPARED_MAX.
+            # An exact match is cheaper than `nearest`, so eight names count as one toward _COMPARED_MAX.
             if not self._may_compare(sum(len(parent.properties) for _, parent in level) // 8):
                 break
             level = [

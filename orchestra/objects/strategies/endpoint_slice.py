@@ -74,7 +74,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 port.name = ""
 
     def is_new_generation(self, new: discovery.EndpointSlice, old: discovery.EndpointSlice) -> bool:
-        """Whether a change of metadata alone increments the generation. A change of the labels does."""
+        """Whether the generation is incremented although only metadata changed: yes, if the labels did."""
         return new.metadata.labels != old.metadata.labels
 
     def validate_before_defaults(
@@ -170,10 +170,10 @@ def _port_cell(port: discovery.EndpointPort) -> str:
 
 
 def _is_trivially_valid(endpoint: discovery.Endpoint) -> bool:
-    """Whether an IPv4 endpoint is of the common form that needs no full validation.
+    """Whether an IPv4 endpoint is so simple that it needs no full validation.
 
+    Such an endpoint has one valid address outside special ranges such as loopback, and no hostname or hints.
     This is a fast path: the controller's slices have up to 100 endpoints, and each write checks all of them.
-    That form has one valid address outside special ranges such as loopback, and no hostname or hints.
     """
     addresses = endpoint.addresses
     return (

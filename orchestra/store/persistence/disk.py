@@ -1,4 +1,4 @@
-"""`Disk`, the file operations that the store's Raft log and snapshots need, and its real implementation.
+"""`Disk`, the file operations for the key-value store's Raft log and snapshots, and its real implementation.
 
 `Disk` is a Protocol, so that tests can substitute one that simulates crashes and failures. All operations
 block, so asynchronous callers run them in a thread. They raise OSError.
@@ -70,7 +70,7 @@ class Disk(Protocol):
         ...
 
     def append(self, path: Path, offset: int) -> WritableFile:
-        """Opens an existing file to write from an offset on."""
+        """Opens an existing file to write from `offset` on, overwriting any data that is there."""
         ...
 
     def size(self, path: Path) -> int:
@@ -196,7 +196,7 @@ class _SystemLock:
 def replace_file(disk: Disk, path: Path, data: bytes, *, sync_directory: bool = True) -> None:
     """Writes a file atomically and durably: after a crash it has either the old content or the new.
 
-    A caller that replaces several files in one directory may pass `sync_directory=False`, and sync it once.
+    A caller that replaces several files may pass `sync_directory=False`, and sync their directory at the end.
     """
     unfinished = path.with_name(path.name + ".tmp")
     file = disk.create(unfinished)

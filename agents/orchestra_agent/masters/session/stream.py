@@ -2,13 +2,13 @@
 
 The leader is the master (control plane server) that runs the controllers. Another master may relay the
 session to it. `master_session.py` creates a `SessionStream` for each attempt. The agent first sends Register,
-and after the master's Welcome it sends reports (such as pod statuses), Events and heartbeats. The master
-sends batches of changed objects (`Orders` messages), which the agent applies in order and acknowledges. The
-messages are defined in `agent_v1.proto`.
+and after the master's Welcome it sends reports (such as pod statuses), Kubernetes Events and heartbeats. The
+master sends batches of changed objects (`Orders` messages), which the agent applies in order and
+acknowledges. The messages are defined in `agent_v1.proto`.
 
 Register normally has the statuses of all pods. A *receipt* is the leader's confirmation that it has stored
 them, which lets the next Register omit them (see `outbox.py`). The *pace* is the set of heartbeat and ping
-intervals, which are longer in a large cluster.
+intervals. They are longer in a *large* cluster: one with more nodes than the leader's setting `large_nodes`.
 
 The *lease* is not a Kubernetes Lease object. It is the time for which the node may keep running StatefulSet
 pods without hearing from the leader. The node stops them before the lease ends, so that they never run at the
@@ -40,8 +40,8 @@ T = TypeVar("T")
 
 GOODBYE_TIMEOUT_S: Final = 1.0
 _HEARTBEAT_DEFAULT_S: Final = 10.0
-# Ends a stream when the agent is about to open a new one. The leader then waits 15 seconds before it
-# considers the node lost, as it does when the agent restarts.
+# Ends a stream when the agent is about to open a new one. It announces a restart although the process keeps
+# running, so that the leader waits 15 seconds before it considers the node down.
 _RECONNECTING_GOODBYE: Final = wire.Goodbye(restarting=True, restart_seconds=15)
 # In a large cluster, an early heartbeat requests a receipt once no pod has been reported for this fraction of
 # the heartbeat interval.
@@ -58,8 +58,8 @@ class StreamRequests:
     goodbye: wire.Goodbye | None = None
     # Send a heartbeat now.
     send_heartbeat: bool = False
-    # The agent has tried to connect to every master, as the leader has asked with `Welcome.try_masters`. The
-    # next heartbeat is marked as the answer to that request.
+    # The leader has asked (`Welcome.try_masters`) which masters this node can reach, and the agent has now
+    # tried them all. The next heartbeat is marked as the answer.
     has_tried_masters: bool = False
     # Drop the connection without a Goodbye, because the machine has lost its IP address.
     reconnect: bool = False
@@ -115,7 +115,7 @@ class SessionStream:
         self._unacknowledged: deque[tuple[int, asyncio.Task[None] | None]] = deque()
         # The tasks that are blocked in a read or a write. `serve` does not cancel them, as that would end the
         # call. While the agent switches masters, the old call must stay open until the new one is accepted,
-        # or the leader would consider the node lost.
+        # or the leader would consider the node down.
         self._tasks_in_call: set[asyncio.Task[object] | None] = set()
         self._has_returned = False
 
@@ -127,9 +127,9 @@ class SessionStream:
         register = message.register
         # This tells the master that the agent's version understands the pace.
         register.follows_pace = True
-        # This is true until the newly started agent has settled on a master. The master of a large cluster
-        # may then answer with Refused and a list of all masters. The agent connects to a random one of them,
-        # which spreads the load.
+        # This is true until the agent has had a session or has been redirected. The leader of a large cluster
+        # may then redirect it: it answers with Refused and a list of all masters. The agent connects to a
+        # random one of them, which spreads the load.
         register.may_choose_master = context.masters.may_choose_master
         # If the agent has a receipt, this puts it into `register`, and removes the pod statuses that it
         # confirms. The result is those statuses.
@@ -192,8 +192,8 @@ class SessionStream:
         finally:
             self._has_returned = True
             for task in tasks:
-                # A task in a read or a write ends later, with the call. Retrieve its error so that asyncio
-                # does not log it.
+                # The tasks in `_tasks_in_call` end only when the call does. Retrieve each task's error, so
+                # that asyncio does not log it.
                 task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
             cancelled = [task for task in tasks if task not in self._tasks_in_call and task.cancel()]
             if cancelled:
@@ -272,7 +272,7 @@ class SessionStream:
             self._apply_pace(welcome)
         context.masters.on_welcome(addresses=welcome.masters)
         context.registration.masters = tuple(welcome.masters)
-        # This wakes the tasks that wait for a change of the registration.
+        # This wakes the callers of `registration.wait_for_change`.
         context.registration.notify()
         if welcome.try_masters:
             context.dialer.probe_all_masters()

@@ -18,8 +18,8 @@ def announced_addresses(service: core.Service, pool: str | None) -> list[bytes]:
     """Returns the packed addresses that the agents announce for a Service.
 
     `pool` is the text of the control plane's flag --load-balancer-pool, which lists the cluster's addresses
-    for load balancers. None means that it is unknown, and then every address counts as inside it. Addresses
-    outside it are left to another controller, as are all addresses of a Service with a loadBalancerClass.
+    for load balancers. If the agent does not know that text (None), every address counts as inside the pool.
+    Addresses outside it are left to another controller, as are all of a Service with a loadBalancerClass.
     """
     if service.spec.type != "LoadBalancer" or service.spec.loadBalancerClass:
         return []
@@ -51,7 +51,7 @@ def count_local_endpoints(slices: Collection[discovery.EndpointSlice], node: str
 
 
 def weight(slices: Collection[discovery.EndpointSlice], node: str) -> int:
-    """Returns a node's load-balancing weight for a Service: the number of ready endpoints on that node.
+    """Returns a node's weight for external load balancers: how many ready endpoints the Service has there.
 
     Orchestra can scale an idle workload to zero. While the Service of such a workload has no ready endpoint
     (`is_asleep`), every node has the weight 1: any node can accept a connection, and keep the client waiting

@@ -40,7 +40,7 @@ def read_integer(block: bytes, at: int, bits: int) -> tuple[int, int]:
 
 
 def encode_integer(value: int, bits: int, first: int = 0) -> bytes:
-    """Encodes an integer with a prefix of `bits` bits. `first` has the flag bits above that prefix."""
+    """Encodes an integer with a prefix of `bits` bits. `first` sets the other, high bits of byte 0."""
     bound = (1 << bits) - 1
     if value < bound:
         return bytes((first | value,))

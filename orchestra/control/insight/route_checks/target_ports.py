@@ -2,9 +2,9 @@
 
 This is part of the diagnosis of why an Ingress or a Gateway API route does not work, and `services.py` calls
 it. A "rule" is a rule of that Ingress or route. A pod is "probed" if its node has reported its listening
-sockets; this has nothing to do with readiness probes. `is_shared` means that the pod shares its node's
-network (it has hostNetwork, or the node has no pod network), so that its `sockets` are those of the whole
-node.
+sockets; this has nothing to do with readiness probes. `PodSockets.is_shared` means that the pod has no
+network namespace of its own, so that its `sockets` are those of the whole node. That is so with hostNetwork,
+and for all pods of a node that Orchestra runs without pod networking.
 
 Each result is an `Observation`, a finding about the Service that is shown to a user. Its arguments are:
 
@@ -57,7 +57,7 @@ class ProbedEndpoint(NamedTuple):
 
     @property
     def is_starting(self) -> bool:
-        """Whether a container may not listen yet, having run for under GRACE_NS (10 s) when it was probed."""
+        """Whether a container had run for under GRACE_NS (10 s) when probed, and so might not listen yet."""
         statuses = (*self.pod.status.containerStatuses, *self.pod.status.initContainerStatuses)
         started_ns = max((time_ns(each.state.running.startedAt) for each in statuses), default=0)
         return self.pod_sockets.time_ns < started_ns + GRACE_NS
@@ -81,7 +81,7 @@ def missing_port(wanted: int | str, ports: Sequence[core.ServicePort]) -> Observ
 
 
 def is_declared(port: core.ServicePort, pod: core.Pod) -> bool:
-    """Whether a port's target is a number, or a name that one of the pod's containers or sidecars has."""
+    """Whether a port's target is a number, or the name of a port of the pod's containers or sidecars."""
     target = target_of(port)
     return isinstance(target, int) or (port.protocol or "TCP", target) in named_ports(pod)
 

@@ -1,7 +1,8 @@
 """Allocates cluster IPs to Services, for the admission plugin that runs when a Service is written.
 
-Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns
-"reservations", which create and delete these objects in the transaction that writes the Service.
+Each allocated address is recorded as an IPAddress object. The allocator writes nothing itself. It returns a
+`ReservationSet`: the IPAddress objects to create (`acquired`) and the operations that delete others
+(`released`). The caller commits these in the transaction that writes the Service.
 
 Addresses come from the ServiceCIDRs. In Orchestra, the one named `kubernetes` (the constant KUBERNETES) also
 has annotations with the cluster's other ranges, such as the pod CIDRs; `ranges_of` reads them. A Service
@@ -154,7 +155,7 @@ class ClusterIpAllocator:
         kept = []
         for address in rules.addresses_of(service):
             kv = await self._store.get(_key(address))
-            if kv is not None and self._is_held(kv, service):
+            if kv is not None and self._is_owned_by(kv, service):
                 held.append(address)
             if address in held or (kv is None and not rules.why_address_forbidden(service, address, ranges)):
                 kept.append(address)
@@ -176,12 +177,12 @@ class ClusterIpAllocator:
                 [DeleteRange(kv.key)],
             )
             for kv in found
-            if kv is not None and self._is_held(kv, service)
+            if kv is not None and self._is_owned_by(kv, service)
         ]
 
-    def _is_held(self, kv: KeyValue, service: core.Service) -> bool:
-        holder = rules.owning_service(self._decoder.decode(IP_ADDRESS, kv))
-        return holder == (service.metadata.namespace, service.metadata.name)
+    def _is_owned_by(self, kv: KeyValue, service: core.Service) -> bool:
+        owner = rules.owning_service(self._decoder.decode(IP_ADDRESS, kv))
+        return owner == (service.metadata.namespace, service.metadata.name)
 
     async def _assign_addresses(
         self, service: core.Service, held: Sequence[str], ranges: ClusterRanges, networks: Sequence[Network]
@@ -215,7 +216,7 @@ class ClusterIpAllocator:
     async def _pick_free_address(
         self, service: core.Service, networks: Sequence[Network], reserved: str
     ) -> str:
-        """Returns an address that is free now. The write's transaction fails if it is taken by then.
+        """Returns an address that is free now. If another write takes it first, this write's commit fails.
 
         reserved: the address of the Service `kubernetes`, which is never chosen.
         """

@@ -10,9 +10,9 @@ If several members survive, the operator should choose the one that would win an
 of the last entry, then the highest index. It has every committed entry that any of them has (Raft paper
 §5.4).
 
-A `SnapshotMark` is Raft's snapshot metadata: the index and term of the last included entry, and the members
-at that entry. The "annex" is the part of a backup file that has container images and the data of persistent
-volumes. All functions block.
+A `SnapshotMark` is Raft's snapshot metadata: the index and term of the last included entry, and the Raft
+membership as of that entry. The "annex" is the part of a backup file that has container images and the data
+of persistent volumes. All functions block.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -33,8 +33,8 @@ from orchestra.store.replication.backups.backup import BackupInfo, backup_parts,
 from orchestra.store.replication.raft_loop.applier import decode_command
 from orchestra.store.replication.storage.datadir import CREATING, RESTORING, SNAPSHOTS, WAL, DataDirectory
 
-# Takes the restored machine, and yields the contents of the annex as (name, data, error message). The message
-# is "" unless the data could not be read.
+# Takes the restored machine, and yields the files for the annex as (file name, data, error message). The
+# message is "" unless the data could not be read.
 AnnexItems = Callable[[KvStateMachine], Iterable[tuple[str, bytes, str]]]
 
 
@@ -56,8 +56,8 @@ def save_offline(
 
     `items` provides the contents of the annex.
 
-    Raises: StorageError if the directory is in use, damaged, of another format or not a member's, or if the
-    file cannot be written.
+    Raises: StorageError if the directory is in use, is damaged, has another format or is no data directory,
+    or if the file cannot be written.
     """
     # Opening a data directory may write to it. An OverlayDisk reads real files, but keeps writes in memory.
     overlay = OverlayDisk()

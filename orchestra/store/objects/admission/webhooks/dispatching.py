@@ -1,6 +1,6 @@
 """Calls the admission webhooks that match a request: mutating ones in sequence, validating ones concurrently.
 
-`../reviewing.py` calls `WebhookReviewer` for a write, after the admission policies. Besides calling the
+`../reviewing.py` calls `WebhookReviewer` for a write, after the CEL admission policies. Besides calling the
 webhooks, that class applies the patches that they return, and implements `reinvocationPolicy`.
 
 A "form" (a `Resource`) is the API group and version in which a webhook gets the request's objects, such as
@@ -119,8 +119,8 @@ class WebhookReviewer(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
-                # A patch may contain secret data. `quoted` names the kind whose contents the annotation
-                # reveals. The annotation is added only if the audit policy logs the contents of that kind.
+                # A patch may quote secret data from the object. With `quoted`, this audit annotation is added
+                # only if the audit policy logs the contents of objects of that kind.
                 attributes.annotate(
                     audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
                 )
@@ -203,7 +203,8 @@ async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | No
     with attributes.author.waiting():
         outcome = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
     # Unlike in Kubernetes, a write that registers a node ignores a webhook's failure whatever its
-    # failurePolicy, since the webhook's pod may be on that node. The next line detects such a write.
+    # failurePolicy, since the webhook's pod may be on that node. Only such a write has a total time limit
+    # for its webhooks, `webhook_budget_seconds`.
     is_node_registration = attributes.author.webhook_budget_seconds is not None
     # A string is the message of an evaluation error.
     if isinstance(outcome, str) and not hook.fails_open and not is_node_registration:
