@@ -1,4 +1,4 @@
-"""The context that every command of the command line receives: flags, arguments, API client and output.
+"""The Session that every command of the command line receives: flags, arguments, API client and output.
 
 `main.py` creates one Session for each command line. A "master" is a control plane server.
 
@@ -74,7 +74,7 @@ class Session:
         self.out = out or sys.stdout
         self.err = err or sys.stderr
         self._client: Client | None = None
-        # The client during a short read, and None otherwise.
+        # During a short read, the blocking API client that `client` returns. None otherwise.
         self.blocking_reader: BlockingReader | None = None
         # The server's warnings that have been printed.
         self._warned: set[str] = set()
@@ -107,7 +107,7 @@ class Session:
             self.warn(f"Warning: {warning}")
 
     async def custom_kinds(self) -> "list[CustomKind]":
-        """Returns a CustomKind for each served version of each CRD. It caches them. Raises: ApiError."""
+        """Returns a description of each served version of each CRD. It caches them. Raises: ApiError."""
         if self._custom_kinds is None:
             from orchestra.objects.kinds.served import CustomKind
 

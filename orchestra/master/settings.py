@@ -27,10 +27,10 @@ if TYPE_CHECKING:
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0
-# With `--processes=auto`, a master splits into several processes once the cluster has this many nodes. One
-# CPU core is more than enough for a smaller cluster.
+# With `--processes=auto`, a master "splits" once the cluster has this many nodes: it moves the API and the
+# controllers into child processes. One CPU core is more than enough for a smaller cluster.
 SPLIT_NODES = 250
-# The default interval at which resource usage is sampled for the dashboard's history.
+# The default interval at which resource usage is sampled for the charts of Orchestra's web dashboard.
 HISTORY_SECONDS = 30.0
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
@@ -100,7 +100,7 @@ class MasterSettings:
     etcd: tuple[str, ...] = ()
     # The TLS settings and credentials for that etcd. The default has neither.
     etcd_access: EtcdAccess = OPEN_ACCESS
-    # The pod and Service address ranges that the flags request. The store has the ranges in effect.
+    # The pod and Service address ranges that the flags request. Those in effect are read from the store.
     ranges: ClusterRanges = field(default_factory=ClusterRanges)
     maintenance: MaintenanceSettings = field(default_factory=MaintenanceSettings)
     # Whether a new cluster is created without TLS and authentication. An existing cluster ignores it.
@@ -116,7 +116,7 @@ class MasterSettings:
     tls_names: tuple[str, ...] = ()
     # The address for kubeconfigs: a DNS name of all masters, a load balancer or a virtual IP. "" for none.
     cluster_address: str = ""
-    # Floating IP addresses, each of which is assigned to one ready master at a time. See `virtual_ip.py`.
+    # Floating IP addresses, each of which is assigned to one ready master at a time.
     virtual_ips: tuple[str, ...] = ()
     # Whether callers on this machine need no credentials if they run as root or as the master's system user.
     trusts_local: bool = True

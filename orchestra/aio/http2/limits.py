@@ -17,7 +17,7 @@ RESET_COST: Final = 10
 # A WINDOW_UPDATE for fewer bytes than this costs FRAME_COST. That does not hurt the ordinary clients that
 # send one for each received message: at under 10,000 a second, they stay well below `overhead_per_second`.
 SMALL_WINDOW_UPDATE_BYTES: Final = 1024
-# A DATA frame that the peer's small window forces to be shorter than this costs FRAME_COST.
+# Sending a DATA frame costs FRAME_COST if the peer's flow-control window cuts it to fewer bytes than this.
 SMALL_DATA_FRAME_BYTES: Final = 256
 
 
@@ -34,7 +34,7 @@ class Http2Limits(NamedTuple):
     frame_bytes_max: int = 1 << 18
     # The decoded fields of one header block, as RFC 9113 §10.5.1 counts their size.
     header_list_bytes_max: int = 256 << 10
-    # The number of these fields. With HPACK, a peer can send a field in one byte, but we must process each.
+    # The number of fields in one header block. HPACK can encode a field in one byte, but each costs CPU time.
     header_fields_max: int = 1024
     # One encoded header block, including all its CONTINUATION frames.
     header_block_bytes_max: int = 256 << 10
@@ -87,7 +87,7 @@ HELD_BYTES_MAX: Final = 512 << 20
 class MemoryBudget:
     """Counts the bytes that the connections of a server buffer for their peers.
 
-    Once the total exceeds `bytes_max`, each connection may hold no more than an equal share of it. So a
+    Once the total exceeds `bytes_max`, a connection may not grow beyond `bytes_max / holders`. So a
     connection that holds little is not affected by others that hold much. The limit is approximate: each open
     RPC may buffer one message beyond it.
     """

@@ -24,7 +24,7 @@ from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 # Go's names for the values of `platform.machine()`.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 # Clients expect a status for each of these Kubernetes components. In Orchestra they are all part of the
-# master, so they share one status: healthy while this master is in contact with the other masters.
+# master, so they share one status: healthy unless `contact_problem` (see `add_health`) reports something.
 _COMPONENTS: Final = ("controller-manager", "etcd-0", "scheduler")
 
 
@@ -36,7 +36,8 @@ def add_health(
 ) -> None:
     """Adds the endpoints.
 
-    `contact_problem` returns why this master has lost contact with the other masters, or "" if it has not.
+    `contact_problem` returns a message if this master is cut off from the masters' Raft leader or far behind
+    it, and otherwise "". With an external etcd it always returns "".
     """
     statuses = _ComponentStatuses(contact_problem)
     # A public path is served without credentials.
@@ -110,6 +111,7 @@ class _ComponentStatuses:
             )
             for each in ([name] if name else _COMPONENTS)
         ]
+        # `as_kind` is "Table" if the Accept header asks for one, and otherwise "".
         wants_table = bool(response_format.as_kind)
         if wants_table:
             cells = ["Unhealthy", "", error] if error else ["Healthy", "ok", ""]

@@ -26,9 +26,9 @@ _SUBORDINATE_ID_MIN = 100_000
 _SUBORDINATE_ID_COUNT = 65_536
 # The most ranges that are used for one user, because the kernel limits /proc/PID/uid_map to one memory page.
 _RANGES_MAX: Final = 100
-# The node agent cannot use subordinate IDs while it has pods or images that were set up without them. Its
-# error then begins "the agent's pods" or "the agent's images", followed by this text. `orchestra up` searches
-# the Node's conditions for it.
+# The node agent cannot use subordinate IDs while it has pods or images that were set up before it had any.
+# Its error then reads, for example, "the agent's images are older than its subordinate ids". `orchestra up`
+# searches the Node's conditions for this part of it.
 PREDATE_IDS_MESSAGE: Final = "are older than its subordinate ids"
 
 
@@ -125,7 +125,7 @@ def why_no_network() -> str:
 
 
 def is_problem_fixed(message: str) -> bool:
-    """Whether `message` quotes a problem that a `why_no_...` function once returned, but no longer does."""
+    """Whether `message` contains an earlier result of a `why_no_...` function that no longer applies."""
     # Each message of the checks contains one of these.
     markers = (" has no range in ", " missing: ", " may not open ", "AppArmor")
     if not any(marker in message for marker in markers):

@@ -26,7 +26,7 @@ class ReachabilityReader:
         self.nodes: dict[str, core.Node] = {}
         self.policies: list[networking.NetworkPolicy] = []
         self.namespaces: list[core.Namespace] = []
-        # The addresses and ports of the API servers.
+        # The addresses and ports of the API servers, to recognize a connection to the Kubernetes API.
         self.api_servers: frozenset[ApiServer] = frozenset()
         # The namespaces whose NetworkPolicies the user may not list.
         self.hidden_policies: set[str] = set()
@@ -52,7 +52,7 @@ class ReachabilityReader:
             self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *KUBERNETES_SERVICE_KEY))
 
     async def list_all_namespaces(self, kind: Kind[ObjectT]) -> list[ObjectT]:
-        """Returns a kind's objects in all namespaces, or only in the session's if that is forbidden."""
+        """Lists pods or Services across all namespaces, or only in the session's if that is forbidden."""
         if kind not in self._lists:
             try:
                 self._lists[kind] = list((await self.session.client.list(kind, namespace="")).items)

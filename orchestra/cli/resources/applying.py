@@ -43,7 +43,6 @@ class Applier:
     async def read(cls, session: Session) -> "Applier":
         """Checks the flags and loads the manifests. Raises: UsageError, Reported, ApiError."""
         options = session.options
-        # This raises if the command line has positional arguments.
         session.reject_arguments()
         if options.force_conflicts and not options.server_side:
             raise UsageError("--force-conflicts only works with --server-side")
@@ -53,6 +52,7 @@ class Applier:
             )
         if not filenames(session):
             raise UsageError("must specify -f: a file, a folder, or - for standard input")
+        # --validate decides whether an unknown field is an error.
         validate = getattr(options, "validate", "strict")
         # A manifest for server-side apply may be partial: it has only the fields that its manager owns.
         return cls(
@@ -81,7 +81,7 @@ class Applier:
         Raises: ApiError, and Reported for validation errors in the manifest.
         """
         if dry_run and await is_kind_pending(self._session, obj):
-            # The server cannot dry-run an object whose CustomResourceDefinition is not applied yet.
+            # The object's CustomResourceDefinition is only in the manifests, so the server cannot dry-run it.
             await validate_locally(self._session, self.loaded, obj)
             return obj, "created"
         send = partial(self._send, obj)
@@ -95,8 +95,8 @@ class Applier:
         client = self._session.client
         options = self._session.options
         # A dry run stores nothing, so admission would not find an object from an earlier manifest, such as
-        # the Namespace of `obj`. So the request includes those objects (`planned`), and the server treats
-        # them as existing. Kubernetes has no such feature.
+        # the Namespace of `obj`. Unlike Kubernetes, Orchestra lets a request include such objects
+        # (`planned`), and the server treats them as existing.
         planned = self._planned.needed_by(obj)
         if not options.server_side:
             return await client.apply(obj, dry_run=dry_run, planned=planned)

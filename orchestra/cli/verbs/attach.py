@@ -24,10 +24,11 @@ from orchestra.pb import core, meta
 async def attach_to(
     session: Session, pod: core.Pod, container: str, *, stdin: bool, tty: bool, from_start: bool = False
 ) -> int | None:
-    """Attaches until the container exits or the input ends. Returns the exit code, or None if it is unknown.
+    """Attaches to a container. Returns its exit code, or None if that is unknown.
 
-    If the container has `stdinOnce`, the end of the input closes its stdin, and this function waits until it
-    exits. With `from_start`, the output that the container has already written is printed too.
+    It returns when the container exits or, with `stdin`, when this command's standard input ends. But if the
+    container has `stdinOnce`, the end of the input closes its stdin, and this function waits until it exits.
+    With `from_start`, the output that the container has already written is printed too.
     """
     stdin_fd = stdin_descriptor() if stdin else -1
     ephemeral = (each.ephemeralContainerCommon for each in pod.spec.ephemeralContainers)
@@ -144,7 +145,7 @@ async def _attach(session: Session) -> int:
     if len(session.arguments) != 1:
         raise UsageError("one POD or TYPE/NAME is required for attach")
     # If the argument names a workload or a Service, one of its pods is chosen.
-    pod, _pod_or_workload_or_service = await pod_named(session, session.arguments[0])
+    pod, _named_object = await pod_named(session, session.arguments[0])
     if pod.status.phase in FINISHED:
         raise OrchestraError(
             f"cannot attach a container in a completed pod; current phase is {pod.status.phase}"

@@ -10,10 +10,10 @@ string" holds the masters' addresses and a token, with which a new master or age
 its own node.
 
 For each `remote`, `host` is its entry in the inventory, `facts` describes the machine, and `installed` is
-what Orchestra has set up there so far. `name` is the name of its node and master in the cluster, and
-`display_name` is its SSH address. `has_moved` is true if the host's master advertises an address that the
-machine no longer has. `fleet.run_on` does some work on one host and returns whether it succeeded. A failure
-is shown, and excludes the host from the rest of the command.
+what Orchestra has set up there so far. `name` is the name of its node and master in the cluster.
+`display_name` is its SSH address, and `address` is where the other hosts reach it. `has_moved` is true if the
+host's master advertises an address that the machine no longer has. `fleet.run_on` does some work on one host
+and returns whether it succeeded. A failure is shown, and excludes the host from the rest of the command.
 
 `fleet.cluster.master_hosts()` returns the hosts whose master is known to have joined the cluster, and
 `fleet.cluster.run` runs `orchestra` on one of them. `wait_until_in_cluster` waits until a master is a Raft
@@ -74,7 +74,7 @@ class Launch:
         Raises: OrchestraError unless the launch can begin.
         """
         fleet = self.fleet
-        # A host without a hostname has not been inspected yet.
+        # `inspect` fills `facts` and `installed`. Skip the hosts for which it has already run.
         await fleet.run_on_each(
             [each for each in fleet.remotes if not each.facts.hostname], RemoteHost.inspect
         )
@@ -98,7 +98,7 @@ class Launch:
             await self._apply_fixes(findings_by_host)
             findings_by_host = await self._examine()
         await fleet.run_on_each(findings_by_host, lambda each: _report_findings(each, findings_by_host[each]))
-        # A host that does not answer may be the master of an existing cluster, so do not create a second one.
+        # No master was found, but a failed host may have one. Going on could then create a second cluster.
         if not fleet.cluster.master_hosts() and len(fleet.working) < len(fleet.remotes):
             raise OrchestraError("nothing is installed until every host of a new cluster passes its checks")
 
@@ -187,7 +187,8 @@ class Launch:
         await fleet.run_on_each(
             [each for each in fleet.working if AGENT in _missing_roles(each)], partial(self._join, AGENT)
         )
-        # Agents restart first, then masters. The Raft leader is last, so that leadership moves only once.
+        # `changes.apply` restarts a host's roles with the new settings. Agents come first, then masters. The
+        # Raft leader is last, so that leadership moves only once.
         for remote in await fleet.in_restart_order(
             each for each in fleet.working if _outdated_settings(each)
         ):
@@ -220,7 +221,10 @@ class Launch:
             await cluster.run("patch", "node", remote.name, "--type=merge", f"--patch={json.dumps(patch)}")
 
     async def _prepare(self, remote: RemoteHost) -> None:
-        """Installs a release on a new host, supplies HAProxy for Ingresses, and starts a stopped master."""
+        """Installs a release on a new host, and starts a stopped master.
+
+        It also installs HAProxy if needed, with which a node serves Ingresses and Gateways.
+        """
         if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
             release = await copy_release(self.bundles, remote)
             # Makes it the release that the host runs.

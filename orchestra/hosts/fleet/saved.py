@@ -86,7 +86,7 @@ class SavedFleet:
         )
 
     async def recognize(self, fleet: FleetOperation, *, are_added: bool) -> None:
-        """Inspects the hosts, and recognizes each by the node name that is installed there.
+        """Inspects the hosts, and recognizes each by the node name in its Orchestra installation.
 
         A saved host that answers at a new address keeps its settings, and its former address is forgotten.
         The command line gives only a host's address. So for a host that it names and that is not saved, the
@@ -116,6 +116,7 @@ class SavedFleet:
                 )
                 # Keep the saved settings, unless an inventory file gives settings for the new address.
                 if self._from_arguments or not is_new:
+                    # The saved entry, with the SSH target at which the host answers now.
                     remote.host = with_ssh_target(self.hosts[moved[index]], reached_as=remote.host)
             elif index in moved.values():
                 fleet.remotes.remove(remote)
@@ -126,9 +127,9 @@ class SavedFleet:
         self.known = tuple(host for index, host in enumerate(self.known) if index not in moved_from_or_to)
 
     async def _is_own_cluster(self, remotes: Sequence[RemoteHost]) -> bool:
-        """Whether these hosts belong to this fleet's cluster, as far as their masters' CA certificates show.
+        """Returns False if a master among these hosts has none of the CA certificates in the fleet's context.
 
-        Node names alone do not prove that, because another cluster may use the same ones.
+        Such a master belongs to another cluster, which happens to use the same node names.
         """
         trusted = load_config().contexts.get(self.name, Context()).authorities.decode()
         for remote in remotes:

@@ -71,7 +71,7 @@ class Uploads:
             upload.used_at = time.monotonic()
 
     async def end(self, id_: str) -> None:
-        """Closes an upload, and deletes its draft."""
+        """Forgets a completed or abandoned upload, and deletes its temporary file if that still exists."""
         if (upload := self._open.pop(id_, None)) is not None:
             await self._disk.run(upload.draft.discard)
 

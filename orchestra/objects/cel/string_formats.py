@@ -37,8 +37,8 @@ def duration_ns(text: str) -> int:
         parts = [
             int(count) * ns
             for count, unit in _DURATION_IN_WORDS.findall(text[:_WORDS_LENGTH_MAX].lower())
-            for short, long, ns in _UNITS_IN_WORDS
-            if unit in short or unit.startswith(long)
+            for abbreviations, prefix, ns in _UNITS_IN_WORDS
+            if unit in abbreviations or unit.startswith(prefix)
         ]
         if not parts:
             raise

@@ -28,6 +28,7 @@ _ATTRIBUTES_MAX = 32
 _VALUE_LENGTH_MAX = 64
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,31}")
 _VERSION = re.compile(r"(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?")
+# The effects of a device taint. "None" is a valid effect, unlike for a node's taint.
 _EFFECTS = ("NoExecute", "NoSchedule", "None")
 _ONE_REQUEST_TYPE_ERROR = "exactly one of `exactly` or `firstAvailable` is required"
 _UNKNOWN_REQUEST_ERROR = (

@@ -10,7 +10,8 @@ NAME_LABEL: Final = "batch.kubernetes.io/job-name"
 UID_LABEL: Final = "batch.kubernetes.io/controller-uid"
 # The key of both the label and the annotation that hold a pod's completion index.
 INDEX: Final = "batch.kubernetes.io/job-completion-index"
-# Pod annotations for backoffLimitPerIndex: the counted and the ignored failures of the index's earlier pods.
+# Pod annotations for backoffLimitPerIndex, about the earlier pods with the same index: how many failures
+# count towards the limit, and how many the podFailurePolicy has ignored.
 INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 INDEX_IGNORED_FAILURES: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
 # On a CronJob's Job, this annotation holds the time for which the Job was scheduled.

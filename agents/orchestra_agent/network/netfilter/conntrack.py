@@ -152,8 +152,7 @@ def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> 
 def _is_stale(flow: ConntrackEntry, endpoints: Mapping[NatFrontend, Collection[Address]]) -> bool:
     ip = ip_address(flow.original_destination.host)
     frontend = NatFrontend(ip, socket.IPPROTO_UDP, flow.original_destination.port)
-    # A hostPort at the wildcard address (0.0.0.0 or ::) applies to every address that is assigned to this
-    # machine.
+    # A hostPort at the wildcard address (0.0.0.0 or ::) applies to every local address (`is_assigned`).
     wildcard = frontend._replace(ip=type(ip)(0))
     if frontend not in endpoints and wildcard in endpoints and is_assigned(flow.original_destination.host):
         frontend = wildcard

@@ -1,8 +1,8 @@
 """Sends the HTTP GET request of a container's probe or lifecycle hook. `handlers.py` calls it.
 
-The size of everything that it reads is limited. The library h11 parses the responses. It is imported at the
-first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP probes.
-`lazy_pattern` is a `re.compile` that compiles at the first use.
+Responses are read only up to a size limit, and are parsed with the library h11. That library is imported at
+the first request, so the agent (the node daemon, like the kubelet) never loads it on a node without HTTP
+probes. `lazy_pattern` is a `re.compile` that compiles at the first use.
 
 Source: Kubernetes' pkg/probe/http, also for the error messages.
 """
@@ -83,7 +83,7 @@ class _Response:
     def feed(self, data: bytes) -> bool:
         """Parses the next bytes, or b"" at the end of the connection. Returns whether enough has been read.
 
-        Once the status code is known it is final, even if the body is malformed or truncated.
+        Once the status code has arrived, a malformed or truncated body is not an error.
         Raises: HttpFailure.
         """
         import h11
@@ -186,7 +186,7 @@ async def _exchange(url: ProbeUrl, request: bytes) -> _Response:
     connection = await connect(url.host, url.port)
     try:
         if url.scheme == "https":
-            await _read_tls(connection, url.host, request, response)
+            await _exchange_over_tls(connection, url.host, request, response)
             return response
         loop = asyncio.get_running_loop()
         await loop.sock_sendall(connection, request)
@@ -201,7 +201,9 @@ async def _exchange(url: ProbeUrl, request: bytes) -> _Response:
     return response
 
 
-async def _read_tls(connection: socket.socket, host: str, request: bytes, response: _Response) -> None:
+async def _exchange_over_tls(
+    connection: socket.socket, host: str, request: bytes, response: _Response
+) -> None:
     reader, writer = await asyncio.open_connection(
         sock=connection, ssl=_insecure_tls_context(), server_hostname=host
     )
@@ -232,8 +234,8 @@ def _request(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> bytes:
 async def get(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> tuple[int, bytes]:
     """Returns the status code and the start of the body, after following redirects on the same host.
 
-    The caller sets the timeout. The limits are 64 KiB of headers, 10 KiB of a body, and 10 redirects.
-    Raises: HttpFailure.
+    The caller sets the timeout. The body is cut at 10 KiB.
+    Raises: HttpFailure, also for more than 64 KiB of headers and at the tenth redirect.
     """
     current = url
     for _ in range(_REDIRECTS_MAX):

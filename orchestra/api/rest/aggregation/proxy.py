@@ -85,6 +85,7 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
         raise BadRequest('a path may not have the segments "." and ".."')
     length = request.header("content-length")
     upgrade = request.header("upgrade")
+    # Each `read` returns the next chunk of the body, or b"" at its end.
     body = b"" if upgrade else await request.read()
     # The limit on the number of digits keeps `int` from parsing a huge number.
     is_buffered = not body or (length.isdecimal() and len(length) < 10 and int(length) <= _BUFFERED_BYTES_MAX)
@@ -92,6 +93,7 @@ async def _outbound_request(call: RestCall) -> OutboundRequest:
         while more := await request.read():
             body += more
     dropped = ("host", "content-length") if is_buffered else ("host",)
+    # `uri` becomes X-Forwarded-Uri. `escape_target` percent-encodes the characters that HTTP/1.1 forbids.
     headers = [
         (name, value)
         for name, value in forwarded_headers(request, uri=escape_target(path))

@@ -22,7 +22,7 @@ _CHARACTERS_PER_STEP: Final = 16
 
 
 class GoTemplate:
-    """A parsed template, which can be rendered any number of times.
+    """A parsed template, which `fill` can render any number of times.
 
     Raises: UsageError if the text is not a valid template.
     """
@@ -118,6 +118,7 @@ class _Run:
 
     def _action(self, action: Action, scope: _Scope) -> str:
         self.offset = action.offset
+        # The keyword is "" for an action that only prints or assigns a value, such as `{{.name}}`.
         keyword = action.keyword
         if keyword in ("break", "continue"):
             return keyword
@@ -193,6 +194,7 @@ class _Run:
                 if bool(value) == (name == "or"):
                     break
             return value
+        # The parser has refused unknown names, so None means `and` or `or` without arguments.
         function = FUNCTIONS.get(name)
         if function is None or not function.arguments_min <= len(arguments) <= function.arguments_max:
             raise TemplateError(f"wrong number of arguments for {name}: {len(arguments)}")

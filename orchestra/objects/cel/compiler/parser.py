@@ -72,7 +72,7 @@ class _TooDeep(CompileError):
 
 @cache
 def _library(*, fast: bool) -> Any:
-    """Returns the library's environment, with the fast parser or the slow one."""
+    """Returns the library's `Env` object, whose `compile` uses the fast parser or the slow one."""
     try:
         from cel_expr_python import cel
     except ImportError as missing:
@@ -158,7 +158,7 @@ def _decode_constant(fields: Fields) -> Any:
             return None
         case 2:  # bool_value
             return bool(value)
-        case 3:  # int64_value, in two's complement
+        case 3:  # int64_value, in two's complement: subtract 2**64 if bit 63 is set
             return value - (value >> 63 << 64)
         case 4:  # uint64_value
             return Uint(value)
@@ -226,6 +226,7 @@ class _Reader:
             case 4 if offset in self._inner_pieces and _string_field(fields, 1) == _PLACEHOLDER:
                 return self.read((offset, self._inner_pieces[offset]), depth)
             case 4:  # ident_expr: 1 name
+                # In CEL, a leading dot marks a name as absolute: `.x` is the `x` of the root scope.
                 return ExprNode("ident", offset, _string_field(fields, 1).removeprefix("."))
             case 5:  # select_expr: 1 operand, 2 field, 3 test_only
                 return ExprNode(

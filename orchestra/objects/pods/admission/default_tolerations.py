@@ -1,9 +1,9 @@
 """Admission of pods: adds the two default tolerations, and tells them apart from those that a user wrote.
 
 In Kubernetes, these tolerations keep a pod on a not-ready or unreachable node for five minutes. Orchestra
-adds them only so that pods look as they do in Kubernetes. On an unreachable node, Orchestra does not wait
-those five minutes, but replaces the pod after the time that `orchestra master --node-eviction-grace` sets.
-A toleration that the pod's author wrote is always honored, even if it equals the default.
+adds them so that pods look as they do in Kubernetes, but ignores the one for unreachable nodes. It replaces
+such a node's pods after the time that `orchestra master --node-eviction-grace` sets instead. If the pod's
+author wrote an equal toleration, an annotation records that, and the toleration is honored.
 """
 
 from collections.abc import Sequence
@@ -62,7 +62,7 @@ def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
 
 
 def effective_tolerations(pod: core.Pod) -> Sequence[core.Toleration]:
-    """Returns the tolerations that decide how long the pod stays on an unreachable node."""
+    """Returns the pod's tolerations, without the one for unreachable nodes if admission has added it."""
     spec = pod.spec
     # Admission sets every pod's ServiceAccount and priority. A pod that lacks either was stored by the older
     # Orchestra 0.4.0. That release added no default tolerations, so the pod's author wrote all of them.

@@ -18,8 +18,8 @@ from orchestra.store.objects.watches.object_watch import ObjectBatch, ObjectEven
 CHANGES_PER_SECOND: Final = 200
 # The longest time for which events are held back.
 SECONDS_MAX: Final = 5.0
-# Coalescing stops once events for this many objects are held back. The limit keeps a takeover short, because
-# a new leader must apply those events to its cache before its controllers start.
+# The held events are passed on as soon as they concern this many objects. The limit keeps a takeover short,
+# because a new leader must apply those events to its cache before its controllers start.
 OBJECTS_MAX: Final = 4000
 
 
@@ -28,7 +28,7 @@ class Coalescer:
 
     def __init__(self, clock: Clock) -> None:
         self._now_ns = clock.monotonic_ns
-        # Measures the rate of changes: each takes one token, and the balance may become negative.
+        # Measures the rate of changes: each takes one token, and the number of tokens may become negative.
         # `debt_limit_ns` limits that deficit to what is refilled in one second.
         self._rate_meter = TokenBucketLimiter(
             CHANGES_PER_SECOND, burst_seconds=2, debt_limit_ns=NS_PER_SECOND
@@ -40,7 +40,7 @@ class Coalescer:
         self, first: ObjectBatch[ObjectT], watch: ObjectWatch[ObjectT]
     ) -> ObjectBatch[ObjectT]:
         """Returns `first`, merged with the following batches during a burst. Raises the watch's errors."""
-        # `spend` returns the time until the balance is no longer negative.
+        # `spend` returns the time until the deficit is refilled, or 0 if there were enough tokens.
         is_burst = self._rate_meter.spend(self._now_ns(), tokens=len(first.events)) > 0
         if not is_burst:
             return first

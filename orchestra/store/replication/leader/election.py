@@ -107,7 +107,11 @@ class MemberElection:
         supervise: Callable[[asyncio.Task[None]], None],
         rng: random.Random | None = None,
     ) -> None:
-        """Creates the election. `supervise` is given its background task, and reports if that crashes."""
+        """Creates the election.
+
+        `supervise` is called with the election's background task, so that the member learns if the task
+        crashes. `rng` is the source of the jitter in the delays between retries.
+        """
         self._rng = rng
         self._member = member
         self._supervise = supervise
@@ -122,7 +126,7 @@ class MemberElection:
         self._changes: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         # Runs `_campaign`, from the first call of `won` on.
         self._task: asyncio.Task[None] | None = None
-        # Why the election has ended; None while it runs.
+        # The reason that was passed to `fail` or `close`; None before that.
         self._closed_reason: str | None = None
 
     @property
@@ -199,6 +203,7 @@ class MemberElection:
         """Writes LEADER_KEY, and begins this master's term if that succeeds. Raises: StoreUnavailable."""
         member = self._member
         before = member.machine.range(Range(LEADER_KEY)).kvs
+        # If this proposal is delayed, it must not overwrite what a later leader has written.
         unchanged = Compare(
             LEADER_KEY, CompareTarget.MOD, CompareResult.EQUAL, before[0].mod_revision if before else 0
         )
@@ -214,7 +219,7 @@ class MemberElection:
             self.update()
 
     def fail(self, reason: str) -> None:
-        """Ends the election and this master's term. `won` and `changed` then raise StoreUnavailable."""
+        """Permanently leaves the election, and ends any term. `won` and `changed` raise StoreUnavailable."""
         if self._closed_reason is not None:
             return
         self._closed_reason = reason

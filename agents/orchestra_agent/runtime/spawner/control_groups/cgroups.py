@@ -4,14 +4,14 @@
 
 This code runs in the spawner, the process that starts containers for the agent (the node's daemon).
 
-NODE is the "node tag", a random number that identifies the node. POD is the pod's metadata.uid, and RUN
-numbers a container's restarts. cgroup v2 has one hierarchy; v1 has one for each controller, with the same
-names in all. Because the node's cgroup is below the agent's, the agent's limits apply to pods too.
+NODE is the "node tag", a random number that the agent picks at its first start. POD is the pod's
+metadata.uid, and RUN numbers a container's restarts. cgroup v2 has one hierarchy; v1 has one for each
+controller, with the same names in all. In this layout, the limits of the agent's cgroup apply to pods too.
 
 In v2, a cgroup that has processes cannot have children with limits. So all processes in the agent's cgroup
 first move into a new child cgroup, `orchestra`, and `orchestra-NODE` is created next to it. If that fails, or
 if the agent runs as root in a cgroup that systemd has not delegated, the node's cgroup is created at the top
-of the hierarchy instead.
+of the hierarchy instead, outside the agent's limits.
 
 `cgroupfs` reads and writes the cgroups' files. Its `make` creates a cgroup and any missing parents, and its
 CONTROLLERS are those of v1 in which every container gets a cgroup. `device_rules` restricts a cgroup to a
@@ -73,7 +73,7 @@ def weight_of(shares: int) -> int:
 class Cgroups(Serializable):
     """The cgroups of one node. A `group` is a path below the node's cgroup: `POD` or `POD/CONTAINER.RUN`."""
 
-    # To upgrade, the spawner serializes this object, and its new version loads the result (see `state.py`).
+    # During an upgrade, the old spawner serializes this object, and the new one loads it (see `state.py`).
     # The class's name in the serialized form, which must not change.
     STATE_NAME = "Groups"
     # Maps an attribute to its name in the serialized form, where the two differ.
@@ -102,6 +102,7 @@ class Cgroups(Serializable):
 
     @classmethod
     def empty(cls) -> Self:
+        """Returns an object with default attributes, which deserialization then fills."""
         return cls()
 
     @classmethod
@@ -153,7 +154,8 @@ class Cgroups(Serializable):
 
         `top` is the mount point of the hierarchy, and `own` is the agent's cgroup.
         """
-        # Every cgroup except the machine's root cgroup has the file cgroup.type.
+        # Every cgroup except the machine's root cgroup has cgroup.type. So if `top` has it, this process sees
+        # only a subtree, as in a container.
         is_in_container = os.path.exists(f"{top}/cgroup.type")
         # The agent is rootless unless it has uid 0 outside any user namespace.
         is_rootless = not syscalls.is_host_root()
@@ -193,7 +195,7 @@ class Cgroups(Serializable):
     def deny_devices(
         self, group: str, rules: Sequence[device_rules.Rule], *, may_share: bool = False
     ) -> bool:
-        """Allows a container only the devices in `rules`, and returns whether that has worked.
+        """Denies a container all devices except those in `rules`, and returns whether that has worked.
 
         Its cgroup need not exist yet. With `may_share`, it may share one cgroup with other containers in the
         devices controller of v1, which saves creating one.
@@ -323,8 +325,8 @@ class Cgroups(Serializable):
     def group_of_commands(self, group: str, pid: int) -> str:
         """Returns the cgroup for a command that is executed in a container whose main process is `pid`.
 
-        In v2 that is the main process's current cgroup. An init system moves into a child cgroup and enables
-        controllers, and from then on the container's own cgroup accepts no process.
+        In v2 that is the main process's current cgroup. If that process is systemd, for example, it moves
+        into a child cgroup and enables controllers. The container's own cgroup then accepts no process.
         """
         if self.version == 2:
             path = cgroupfs.cgroup_paths(f"/proc/{pid}").get("", "")
@@ -367,7 +369,7 @@ class Cgroups(Serializable):
         return True
 
     def thaw(self, group: str) -> None:
-        """Thaws a container, because in cgroup v1 a frozen process does not die.
+        """Thaws a container so that it can be killed: in cgroup v1, SIGKILL does not end a frozen process.
 
         Orchestra freezes a container while it copies one of its volumes. The container may also have frozen
         child cgroups itself, if it runs Docker, for example.
@@ -433,7 +435,7 @@ def join(files: Iterable[str], oom_score: int) -> None:
 
 
 def clear(node_tag: int, proc: str = "/proc/self") -> None:
-    """Removes all cgroups of a node whose spawner has died, wherever they are. Their processes have ended."""
+    """Removes a node's cgroups from all hierarchies, after its spawner and its containers have ended."""
     name = node_group(node_tag)
     for point in {point for _, point, _ in cgroupfs.mounts(proc, every=True)}:
         for folder, children, _ in os.walk(point):

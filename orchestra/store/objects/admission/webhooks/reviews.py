@@ -16,7 +16,7 @@ from orchestra.objects.syntax.json_values import load_json
 Json = dict[str, Any]
 
 GROUP: Final = "admission.k8s.io"
-# The size limit of a response is this plus twice the request's size, because some webhooks echo the request.
+# A response may have this many bytes plus twice the request's size, because some webhooks echo the request.
 RESPONSE_BYTES: Final = 3 << 20
 # JSON with more commas and opening brackets than this is not parsed: that would take too long.
 JSON_DELIMITERS_MAX: Final = 300_000
@@ -25,6 +25,7 @@ WARNINGS_MAX: Final = 32
 # As in Kubernetes, if the warnings together are longer than _WARNINGS_CHARS_MAX, each of them is truncated.
 _WARNINGS_CHARS_MAX: Final = 4096
 _CUT_WARNING_CHARS: Final = 256
+# A denial's message, a warning and an annotation's value are each cut to this length.
 _TEXT_CHARS_MAX: Final = 16 << 10
 _CAUSES_MAX: Final = 64
 _JSON_PATCH: Final = "JSONPatch"
@@ -63,7 +64,7 @@ def encode_review(version: str, uid: str, request: Json, obj: bytes, old: bytes)
 def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> ReviewResponse:
     """Decodes the response of the webhook `name` to the review `uid`. Raises: InvalidResponse."""
     try:
-        _check_value_count(body, subject="the answer")
+        _check_delimiter_count(body, subject="the answer")
         # `large_json` is like `json`, but lets other threads run while it parses a large document.
         review = large_json.loads(body.decode(errors="replace"))
     except (BadRequest, ValueError, RecursionError) as error:
@@ -92,7 +93,7 @@ def decode_response(body: bytes, name: str, version: str, uid: str, *, is_mutati
 def parse_patch_operations(patch: bytes, values_max: int) -> list[Any]:
     """Parses a response's JSON patch of at most `values_max` JSON values. Raises: InvalidResponse."""
     try:
-        _check_value_count(patch, subject="the patch")
+        _check_delimiter_count(patch, subject="the patch")
         operations, _duplicate_keys = load_json(patch, subject="the patch", values_max=values_max)
         if operations is not None and not (
             isinstance(operations, list) and all(isinstance(each, dict) for each in operations)
@@ -103,8 +104,8 @@ def parse_patch_operations(patch: bytes, values_max: int) -> list[Any]:
     return operations or []
 
 
-def _check_value_count(data: bytes, subject: str) -> None:
-    """Raises BadRequest if JSON text has too many values to parse. `subject` names the text in the error."""
+def _check_delimiter_count(data: bytes, subject: str) -> None:
+    """Raises BadRequest if JSON text would take too long to parse. `subject` names the text in the error."""
     if len(data) > JSON_DELIMITERS_MAX and sum(map(data.count, (b",", b"[", b"{"))) > JSON_DELIMITERS_MAX:
         raise BadRequest(f"{subject} has more than {JSON_DELIMITERS_MAX} values")
 
