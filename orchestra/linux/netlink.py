@@ -55,7 +55,7 @@ _REPLY_TIMEOUT: Final = struct.pack("@ll", 5, 0)
 _SO_SNDBUFFORCE = 32
 _SO_RCVBUFFORCE = 33
 # The kernel rejects a datagram that is larger than the send buffer minus this many bytes.
-_OVERHEAD_BYTES = 32
+_SEND_OVERHEAD_BYTES = 32
 _SOL_NETLINK = 270
 _NETLINK_NO_ENOBUFS = 5
 
@@ -98,7 +98,7 @@ class Netlink:
 
     def __init__(self, protocol: int = ROUTE) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
-        # The kernel enforces the timeout. `settimeout` would cost an extra poll(2) for each send and receive.
+        # Python's `settimeout` would cost an extra poll(2) for each send and receive.
         self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVTIMEO_OLD, _REPLY_TIMEOUT)
         # The sequence number of the current request. Late replies to earlier requests are skipped.
         self._sequence = 0
@@ -123,12 +123,12 @@ class Netlink:
 
     def grow_send_buffer(self, size: int) -> int:
         """Tries to make room for a datagram of `size` bytes. Returns the largest size that can be sent."""
-        if size > self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _OVERHEAD_BYTES:
+        if size > self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _SEND_OVERHEAD_BYTES:
             try:
                 self._socket.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, size)
             except PermissionError:
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, size)
-        return self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _OVERHEAD_BYTES
+        return self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _SEND_OVERHEAD_BYTES
 
     def fileno(self) -> int:
         """Returns the socket's file descriptor."""
@@ -144,7 +144,7 @@ class Netlink:
         _set_receive_buffer(self._socket, buffer_bytes)
 
     def receive_pending(self, limit: int) -> Iterator[tuple[int, bytes]]:
-        """Yields the type and the body of up to `limit` queued messages. It assumes one per datagram."""
+        """Yields the type and the body of up to `limit` queued messages. Each must have its own datagram."""
         for _ in range(limit):
             try:
                 datagram = self._socket.recv(_NOTIFICATION_BYTES)

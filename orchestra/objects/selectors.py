@@ -92,7 +92,7 @@ class Requirement:
 
 
 class _Index:
-    """The requirements of a long selector by label key, so that a match need not check each of them."""
+    """The requirements of a long selector, grouped by label key so that matching is faster."""
 
     def __init__(self, requirements: Iterable[Requirement]) -> None:
         self._required: set[str] = set()
@@ -142,7 +142,8 @@ class Selector:
     """A label selector. Labels match if they meet every requirement. str() is the canonical text."""
 
     requirements: tuple[Requirement, ...] = ()
-    # If True, `matches` is always False. Such a selector stands for a LabelSelector field that is unset.
+    # If True, `matches` is always False. Such a selector stands for a LabelSelector field that is unset. Its
+    # str() is "", the same as that of EVERYTHING.
     nothing: bool = False
     _index: _Index | None = field(default=None, init=False, compare=False, repr=False)
 

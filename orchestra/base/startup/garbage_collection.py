@@ -17,7 +17,10 @@ def pause_collections() -> None:
 
 
 def resume_collections() -> None:
-    """Switches the collector on again after `pause_collections`. It never scans objects that exist by now."""
+    """Switches the collector on again after `pause_collections`.
+
+    `gc.freeze` excludes all objects that exist at this point from future collections.
+    """
     if not gc.isenabled():
         gc.freeze()
         gc.enable()

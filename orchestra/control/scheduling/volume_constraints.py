@@ -35,7 +35,7 @@ class VolumeNeeds:
     obstacle: str = ""
     # Each constraint, as (names of the allowed nodes, rejection reason for all other nodes).
     nodes: list[tuple[frozenset[str], str]] = field(default_factory=list)
-    # The claims that the volume controller binds once a node is selected. The pod waits for them.
+    # The claims that the volume controller binds once a node is selected. The pod waits for that binding.
     unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
     # One item for each disk that is too full for the claims, with the space that they need there. The
     # scheduler tries the pod again as soon as one of these disks has that space.
@@ -104,7 +104,8 @@ class PodClaims:
                 return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
             needs.unbound.append(claim)
         if volume is not None:
-            # No pod may start with a volume that is being erased, or has the annotation orchestra.dev/hold.
+            # A volume is "held" while it is being erased or has the annotation orchestra.dev/hold, as during
+            # a move to another node. No pod may start with it then.
             if hold_reason := volumes.why_held(volume):
                 return f"waits: {hold_reason}"
             needs.nodes.append(self._nodes_of(volume, claim.metadata.name))
@@ -175,9 +176,9 @@ class PodClaims:
             matching_volumes,
             storage_class,
             size_bytes=volumes.storage_bytes(claim.spec.resources.requests),
-            # This is None unless the class uses the built-in provisioner, and has the space check enabled.
+            # The class's "space rule" is its annotation orchestra.dev/space. The folder is None if that rule
+            # is "unchecked", or if the class does not use the built-in provisioner.
             folder=volumes.checked_folder(storage_class),
-            # `space_rule` reads the class's annotation orchestra.dev/space.
             reserves=volumes.space_rule(storage_class) == volumes.SPACE_RESERVED,
             assumed_node=self.space.assumed_node(claim),
             external_class=volumes.storage_class_name_of(claim) if volumes.is_external(storage_class) else "",
@@ -194,11 +195,11 @@ class PodClaims:
             if options.folder is not None:
                 reserves, size = wanted.get(options.folder, (False, 0))
                 wanted[options.folder] = reserves or options.reserves, size + options.size_bytes
-            # For a CSI driver, the CSIStorageCapacity objects decide.
+            # `driver_has_room` checks the CSIStorageCapacity objects of the class's driver, if it uses any.
             elif not self.space.driver_has_room(options.external_class, options.size_bytes, node.labels):
                 return False
         for folder, (reserves, size) in wanted.items():
-            # The tracker takes this as the disk's size if the folder is the default one.
+            # For the default folder, in the node agent's data directory, this counts as the disk's size.
             allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
             demand = DiskDemand(node.name, folder, reserves, allocatable, size)
             if self.space.available_bytes(demand) < size:

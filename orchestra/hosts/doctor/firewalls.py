@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from orchestra.hosts.doctor.purpose import WEB_PORTS, RolePort
 
-# A table whose rules contain one of these keys is taken to be managed by the corresponding tool.
+# A table whose text contains one of these substrings is taken to be managed by the corresponding tool.
 _OWNER_BY_MARKER = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
 # Matches a rule for pods: by their network interfaces (orch*), or by a range that covers the default pod
 # CIDR.
@@ -22,6 +22,7 @@ _POD_RULE = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
 # Matches the ports of a rule or of a named set: one port, a range, or a list in braces.
 _PORTS = re.compile(r"(?:dport|elements =) (?:vmap )?(\{[^}]*\}|\S+)")
 _RANGE = re.compile(r"\b(\d{1,5})(?:-(\d{1,5}))?\b")
+# Matches the text of an nftables chain that has the policy "drop", or an unconditional drop or reject rule.
 _NFT_DROPS = re.compile(r'policy drop;|^(counter )?(drop|reject|xt target "?REJECT)', re.MULTILINE)
 
 
@@ -41,7 +42,7 @@ class FirewallChain(NamedTuple):
 
 
 def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[FirewallChain, ...]:
-    """Finds the dropping chains in the stripped lines of `nft -s list ruleset` and `iptables-save`."""
+    """Finds the dropping chains in the unindented lines of `nft -s list ruleset` and `iptables-save`."""
     found = []
     for table in re.split(r"(?m)^table ", "\n".join(nft)):
         name = table.partition(" {")[0]

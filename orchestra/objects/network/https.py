@@ -1,9 +1,10 @@
 """The annotations and settings of automatic TLS certificates for Ingresses and Gateways.
 
 A user requests certificates with an annotation. They come from an ACME server such as Let's Encrypt, or from
-the cluster's own certificate authority (CA), which can also certify private host names. The leading master
-(the control plane server that runs the controllers) issues them in `control.edge.certificates`. It reports
-their status in another annotation, which the command line and the dashboard read.
+a certificate authority (CA) that the cluster keeps for this purpose, which can also certify private host
+names. The leading master (the control plane server that runs the controllers) issues them in
+`control.edge.certificates`. It reports their status in another annotation, which the command line and the
+dashboard read.
 """
 
 import json
@@ -83,7 +84,7 @@ class AcmeSettings:
     # The external account binding (RFC 8555, §7.3.4), if the server requires one.
     eab_id: str = ""
     eab_key: str = field(default="", repr=False)
-    # Whether to stay within Let's Encrypt's rate limits for orders and certificates.
+    # Whether the masters delay orders that would exceed Let's Encrypt's rate limits.
     is_limited: bool = True
 
 

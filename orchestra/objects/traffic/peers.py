@@ -2,7 +2,8 @@
 
 In Orchestra, the ingress proxy (which serves Ingresses) and the cluster's DNS server run on every node. Each
 uses a reserved address of the node's pod CIDR, and not the IP of a Pod object. So that policies can select
-them anyway, they count as pods in kube-system with the labels PROXY_LABELS and DNS_LABELS.
+them anyway, they count as pods in kube-system with the labels PROXY_LABELS and DNS_LABELS. `Role` says for
+which connections they do.
 
 `compiling.py` uses this module to turn policies into rules for the nodes, and `verdicts.py` to tell whether
 they allow a given connection.

@@ -17,7 +17,7 @@ from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, STAYS_DOWN, waking_replicas
 from orchestra.pb import autoscaling
 
-# Stands for a missing replicas field in the Scale of a custom object. `with_scale` rejects this value.
+# Stands for a missing replicas field in the Scale of a custom object. It is never stored.
 _UNSET_REPLICAS: Final = -(2**31)
 
 
@@ -92,7 +92,7 @@ def with_scale(old: Any, scale: autoscaling.Scale, current_replicas: int | None,
         obj.spec.replicas = scale.spec.replicas
         # Orchestra can scale an idle workload to zero. It saves the replica count in the annotation ASLEEP,
         # and restores that count at the next connection to the workload. `waking_replicas` returns the saved
-        # count if `spec.replicas` is 0, and otherwise 0.
+        # count if `spec.replicas`, as just set from the request, is 0. Otherwise it returns 0.
         if waking_replicas(obj) > 0:
             # The user has asked for zero replicas, so a connection must not restore the count. The value
             # STAYS_DOWN makes a later step of this request delete the annotation before the object is stored.

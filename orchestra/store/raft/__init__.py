@@ -8,6 +8,6 @@ network or a clock, nor interpret the commands in log entries, so that all of it
 Start reading at `core.py` (the interface), `model.py` (messages and `Ready`) and `state.py` (the variables
 that one Raft member keeps).
 
-Section numbers refer to two sources. "Paper" is "In Search of an Understandable Consensus Algorithm", the
+Comments cite sections of two sources. "Paper" is "In Search of an Understandable Consensus Algorithm", the
 extended version, by Ongaro and Ousterhout. "Thesis" is Ongaro's "Consensus: Bridging Theory and Practice".
 """

@@ -42,19 +42,19 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
     """Returns a file descriptor of the user namespace of the agent's running spawner, or None if none runs.
 
     Raises: UserNamespaceUnavailable if the agent must not use subordinate ids, because its spawner was
-    started, or its images were unpacked, before it had such ids. PREDATE_IDS_MESSAGE tells the user so.
+    started, or its images were unpacked, before it had such ids.
     """
     if ImageStoreLayout(data_dir / "images").has_images_without_id_maps:
-        # These images are from Orchestra 0.4.0, which had no subordinate ids and made this user the owner of
-        # all files. With such ids, the images would have to be pulled again. The containers would then run
+        # These images were unpacked by Orchestra 0.4.0, which made this user the owner of all their files. To
+        # use subordinate ids, the agent would have to pull the images again. The containers would then run
         # under new uids, and could no longer write to their existing volumes.
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
-    # The node tag is a random number by which `process_tags` recognizes this agent's spawner in /proc. It is
-    # stored in two files for redundancy. An agent that has neither has never run.
+    # The "node tag" is a random number by which `process_tags` recognizes this agent's spawner in /proc. The
+    # agent's first start writes it to the files `tag` and `tag_copy`. If neither exists, no spawner has run.
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None
@@ -65,8 +65,8 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
         except OSError:
             # The process has just exited.
             continue
-        # A map with only one line has no subordinate ids. This process has not called `enter` yet, so a
-        # spawner in the same namespace was also started without subordinate ids.
+        # The spawner has no subordinate ids if its map has only one line. Nor does it if it shares the
+        # namespace of this process, which is still the original one because `enter` has not been called yet.
         if len(uid_map) > 1 and not is_current(namespace):
             return namespace
         os.close(namespace)
@@ -167,7 +167,7 @@ def _write_id_maps(pid: int) -> None:
 def enter(namespace: int) -> None:
     """Enters a user namespace as its root, permanently. The process must have one thread. Raises: OSError."""
     uid_on_machine = os.geteuid()
-    # Afterwards, a lookup of the home directory would return that of root.
+    # Inside the namespace this process has uid 0, so without HOME, "~" would expand to root's home directory.
     os.environ.setdefault("HOME", os.path.expanduser("~"))
     syscalls.setns(namespace, syscalls.CLONE_NEWUSER)
     id_maps = [Path("/proc/self", name).read_text().split() for name in _ID_MAP_FILES]

@@ -21,6 +21,7 @@ from orchestra_agent.volumes.directory import PodDirectory
 
 TERMINATION_LOG_VARIABLE = "TERMINATION_LOG"
 _BYTES_MAX = 4096
+# The subdirectory of a pod's directory that holds the termination messages.
 _MESSAGES_FOLDER = "last-words"
 _PATH_DEFAULT = "/dev/termination-log"
 
@@ -51,7 +52,7 @@ def make_message_file(
         return file, ()
     path = container.terminationMessagePath or _PATH_DEFAULT
     path = path if path.startswith("/") else f"/{path}"
-    # `volume` is the root of the volume that contains `source`. Here the file is the whole volume.
+    # `source` differs from `volume` only for a subPath mount. Here the file is the whole volume.
     return path, (VolumeMount(source=file, target=path, read_only=False, volume=file),)
 
 

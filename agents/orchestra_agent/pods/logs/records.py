@@ -41,7 +41,7 @@ def text_of(records: Sequence[bytes]) -> bytes:
 
 
 def _all_text(chunk: bytes) -> bytes:
-    """Returns the text of a chunk. For speed, it looks for truncated records only if `text_of` fails."""
+    """Returns the text of a chunk. For speed, it filters out too short lines only if `text_of` fails."""
     try:
         return text_of(_lines(chunk))
     except IndexError:
@@ -73,7 +73,7 @@ class Renderer:
         self._in_line = False
 
     def render(self, chunk: bytes) -> bytes:
-        """Returns the text of the next chunk, which consists of complete records."""
+        """Returns the text of the next chunk, which must not end in the middle of a record."""
         if not (self._since or self._timestamps or self._tty):
             return _all_text(chunk)
         records = records_of(chunk)

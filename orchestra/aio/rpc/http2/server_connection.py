@@ -35,10 +35,10 @@ class ServerConnection(BaseConnection):
     def __init__(self, server: ServerState) -> None:
         super().__init__(client=False, limits=server.limits, keepalive=server.keepalive, memory=server.memory)
         self.server = server
-        # The loop time of the next search for incomplete requests, and the highest stream ID at the last
-        # search.
-        self._next_search_at = 0.0
-        self._highest_id_at_last_search = 0
+        # The loop time at which `_expire_incomplete` is next due, and the highest ID of an open stream when
+        # it last ran.
+        self._next_expiry_at = 0.0
+        self._highest_id_at_last_expiry = 0
         # The ID of the newest stream whose request headers have arrived. Headers on older streams are
         # trailers.
         self._newest_request_id = 0
@@ -69,16 +69,16 @@ class ServerConnection(BaseConnection):
         call_in_batches(self.http2.streams.values(), _cancel_owner)
 
     def _check_alive(self) -> None:
-        """Extends the periodic keep-alive check: it also searches for incomplete requests."""
+        """Extends the periodic keep-alive check: it also expires incomplete requests."""
         now = self.loop.time()
-        if now >= self._next_search_at:
-            # The interval is the server's time limit for a unary call.
-            self._next_search_at = now + UNARY_SECONDS_MAX
-            self._end_unfinished()
+        if now >= self._next_expiry_at:
+            # With this interval, a request gets at least the server's time limit for a unary call.
+            self._next_expiry_at = now + UNARY_SECONDS_MAX
+            self._expire_incomplete()
         super()._check_alive()
 
-    def _end_unfinished(self) -> None:
-        """Expires the incomplete requests that were already open at the last search.
+    def _expire_incomplete(self) -> None:
+        """Expires the incomplete requests that were already open when this method last ran.
 
         A request is incomplete until the client has finished sending it. Without expiry, a stalled client
         could use up the server's limit on concurrent calls. Expiring fails a gRPC call, and resets the stream
@@ -86,9 +86,9 @@ class ServerConnection(BaseConnection):
         """
         streams = self.http2.streams
         for stream in tuple(streams.values()):
-            if stream.id <= self._highest_id_at_last_search and stream.owner is not None:
+            if stream.id <= self._highest_id_at_last_expiry and stream.owner is not None:
                 stream.owner.expire_if_incomplete()
-        self._highest_id_at_last_search = max(streams, default=0)
+        self._highest_id_at_last_expiry = max(streams, default=0)
         self.flush_soon()
 
     def handle(self, event: Event) -> None:

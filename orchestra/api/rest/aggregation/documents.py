@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 log = get_logger("aggregation")
 
-# For this long after the first fetch from a new server has begun, clients' discovery and OpenAPI requests to
-# the master wait for its result.
+# Clients' discovery and OpenAPI requests to the master wait for the first fetch from a new extension server,
+# but only until this long after that fetch has begun.
 FIRST_FETCH_SECONDS: Final = 1.0
 # The interval between two fetches, after a success and after a failure.
 _REFRESH_SECONDS: Final = 30.0
@@ -55,7 +55,8 @@ class ApiServiceDocuments:
         self.service = service
         # The API's URL path, without the leading slash.
         self.root = f"apis/{service.spec.group}/{service.spec.version}"
-        # The APIVersionDiscovery of the API. None until a fetch succeeds, and after one fails.
+        # The APIVersionDiscovery of the API. It is None until a fetch succeeds, and again after one fails,
+        # unless it fails because the server is scaled to zero.
         self.discovered: dict[str, Any] | None = None
         # Whether the server has an OpenAPI v3 document for this API.
         self.has_v3 = False
@@ -89,8 +90,8 @@ class ApiServiceDocuments:
     async def _refresh_loop(self) -> None:
         while await self._is_api_service_unchanged():
             # Orchestra can scale an idle server to zero pods, and a call normally scales it up again. A call
-            # that is marked as "routine" fails with the cause ASLEEP instead. So a server is scaled up to
-            # fetch missing documents, but never just to refresh them.
+            # that is marked as "routine" does not: it fails with FailureCause.ASLEEP. So a server is scaled
+            # up to fetch missing documents, but never just to refresh them.
             with routine_calls(is_routine=self.discovered is not None):
                 await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)

@@ -14,12 +14,12 @@ from orchestra.cli.printing.go_template.tokens import ESCAPES, TemplateError, to
 _VERB: Final = re.compile(r"%([-+ 0]*+)([0-9]{0,3})(?:\.([0-9]{0,3}))?(.?)", re.DOTALL)
 # For the verb %q: maps a character such as a tab to its backslash escape. ESCAPES maps "t" to a tab, etc.
 _QUOTED: Final = {character: f"\\{letter}" for letter, character in ESCAPES.items()}
-_TYPES: Final = {bool: "bool", int: "int64", float: "float64", str: "string", list: "list", dict: "map"}
+_TYPE_NAMES: Final = {bool: "bool", int: "int64", float: "float64", str: "string", list: "list", dict: "map"}
 
 
 def type_name(value: Any) -> str:
     """Returns the name that error messages give to a value's type."""
-    return _TYPES.get(type(value), "nil")
+    return _TYPE_NAMES.get(type(value), "nil")
 
 
 def format_value(value: Any, verb: re.Match[str] | None = None) -> str:
@@ -98,6 +98,7 @@ def _format_scalar(value: Any, verb: re.Match[str]) -> str:
 
 
 def _quoted(character: str) -> str:
+    """Returns a character as it appears between the quotes of %q."""
     if character in _QUOTED or character.isprintable():
         return _QUOTED.get(character, character)
     data = to_go_bytes(character)

@@ -27,7 +27,7 @@ from orchestra.store.change_detection import METADATA
 from orchestra.store.informer import BY_CONTROLLER
 
 # How soon to check again whether a CronJob's status has recorded an expired Job.
-_RECORD_WAIT_NS = 100_000_000
+_CRON_STATUS_POLL_NS = 100_000_000
 
 
 def _still_counts_pods(job: batch.Job | None, uid: str) -> bool:
@@ -138,7 +138,7 @@ class ExpiredJobsReconciler:
         if job is None or expiry is None or expiry * NS_PER_SECOND > now_ns:
             return requeue_at_unix_time(expiry, now_ns)
         if self._is_needed_by_cron_job(job):
-            return ReconcileResult(requeue_after_ns=_RECORD_WAIT_NS)
+            return ReconcileResult(requeue_after_ns=_CRON_STATUS_POLL_NS)
         # The deletion fails if the Job has changed, because its time to live may have been extended.
         await unless_gone(self._objects.delete(JOB, *key, delete_options(job, unchanged=True)))
         return DONE
@@ -146,8 +146,9 @@ class ExpiredJobsReconciler:
     def _is_needed_by_cron_job(self, job: batch.Job) -> bool:
         """Whether the Job must stay because its CronJob's status has not recorded it yet.
 
-        It is recorded once lastScheduleTime has reached the Job's scheduled time, and lastSuccessfulTime its
-        completion time. If the Job were deleted earlier, the CronJob could start it a second time.
+        It is recorded once lastScheduleTime has reached the Job's scheduled time and, if the Job succeeded,
+        lastSuccessfulTime has reached its completion time. If the Job were deleted earlier, the CronJob could
+        start it a second time.
         """
         owner = controller_of(job.metadata)
         cron = self._crons.get(job.metadata.namespace, owner.name) if owner is not None else None

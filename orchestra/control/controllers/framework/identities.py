@@ -1,7 +1,7 @@
 """The user name under which each controller writes, as admission webhooks and admission policies see it.
 
-Each controller has the same user as its counterpart in Kubernetes, so that webhooks and policies that exempt
-such users keep working. The code that runs the controllers calls `author_of`.
+Most controllers have the same user as their counterparts in Kubernetes, so that webhooks and policies that
+make exceptions for such users keep working. The code that runs the controllers calls `author_of`.
 
 An `Author` is a user name with its groups:
 - `controller_author(NAME)` is `system:serviceaccount:kube-system:NAME`.
@@ -17,13 +17,13 @@ from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEM
 
 # By the controller's name in `manager.py`.
 _AUTHORS: Final[Mapping[str, Author]] = {
-    # These controllers are exempt because the recovery from a node's failure depends on their writes.
-    # docs/webhooks.md lists them.
+    # These controllers bypass admission webhooks and policies, because the recovery from a node's failure
+    # depends on their writes. docs/webhooks.md lists them.
     "node-lifecycle": EXEMPT,
     "taint-eviction": EXEMPT,
     "endpointslice": EXEMPT,
     "endpoints": EXEMPT,
-    # Maintains the Service default/kubernetes.
+    # Maintains the Service default/kubernetes. It is unrelated to APIService objects.
     "api-service": EXEMPT,
     # Only in Orchestra: when the node with a volume's data fails, this switches to a copy on another node.
     "volume-copies": EXEMPT,
@@ -37,7 +37,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "local-apiservice": API_SERVER,
     "storageclass": API_SERVER,
     "system-objects": API_SERVER,
-    # In Kubernetes, a controller manager makes these writes.
+    # In Kubernetes, a controller manager makes the writes of the controllers below.
     "serviceaccount-token": CONTROLLER_MANAGER,
     "attributes-class": controller_author("volumeattributesclass-protection-controller"),
     "certificate-signer": controller_author("certificate-controller"),

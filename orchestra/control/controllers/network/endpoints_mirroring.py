@@ -35,9 +35,9 @@ from orchestra.store.informer import latest
 # A cooldown is the pause before a Service is reconciled again. This controller pauses this many times as long
 # as the EndpointSlice controller, because each write of an Endpoints object contains all of its addresses.
 _COOLDOWN_FACTOR = 20
-_COOLDOWN_NS_MIN = 50_000_000
+_COOLDOWN_AFTER_WRITE_NS_MIN = 50_000_000
 # After an idle period, the rate limiter allows this many seconds' worth of writes at once.
-_BURST_SECONDS = 10
+_BUCKET_CAPACITY_SECONDS = 10
 
 
 def _is_mirror(endpoint_slice: discovery.EndpointSlice) -> bool:
@@ -55,13 +55,13 @@ class MirroringReconciler:
         self._now_ns = context.clock.monotonic_ns
         # Endpoints are written at no more than half the rate that is configured for EndpointSlices.
         self._rate_limiter = TokenBucketLimiter(
-            max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS
+            max(1, context.settings.slice_writes_per_second // 2), _BUCKET_CAPACITY_SECONDS
         )
         # The Services that found the token bucket empty. Each has taken a token in advance, and is requeued
         # for the time when that token becomes available. It then writes without taking another.
         self._prepaid: set[Key] = set()
-        # A second, stricter rate limit. It applies only while `bursts.is_active()` reports that very many
-        # pods are changing, as when hundreds of nodes are lost. It puts postponed keys back into the queue.
+        # A second, stricter rate limit. It applies only during a burst of pod changes, which `context.bursts`
+        # detects, as when hundreds of nodes are lost. It puts postponed keys back into the queue.
         self._burst_throttle = StatusThrottle(context.clock, context.bursts.is_active, self.queue.add)
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
@@ -121,7 +121,8 @@ class MirroringReconciler:
             if not self._burst_throttle.may_write(key):
                 # The throttle queues the key again.
                 return DONE
-            # The bucket's balance may be negative. `spend` returns the nanoseconds until it is 0 again.
+            # The bucket's balance may be negative. `spend` returns the nanoseconds until it is 0 again, and
+            # with `tokens=0` takes nothing.
             is_over_limit = self._rate_limiter.spend(self._now_ns(), tokens=0) > 0
             if is_over_limit:
                 self._prepaid.add(key)
@@ -129,14 +130,14 @@ class MirroringReconciler:
                 return ReconcileResult(requeue_after_ns=wait_ns, cooldown_ns=wait_ns)
         # The Endpoints are built in steps, between which other tasks of the event loop can run.
         wanted = await run_time_sliced(endpoints_mirroring.build_endpoints(service, managed, endpoints))
-        # `cooldown_ns_for` is the EndpointSlice controller's cooldown: 50 ms for a thousand endpoints.
+        # `cooldown_ns_for` is the EndpointSlice controller's cooldown, which grows with the endpoint count.
         cooldown_ns = _COOLDOWN_FACTOR * cooldown_ns_for(sum(len(each.endpoints) for each in managed))
         if wanted == endpoints:
             return ReconcileResult(cooldown_ns=cooldown_ns)
         self._rate_limiter.spend(self._now_ns(), tokens=0 if is_prepaid else 1)
         write = self._writes.create if endpoints is None else self._writes.update
         await write(key, wanted)
-        return ReconcileResult(cooldown_ns=max(cooldown_ns, _COOLDOWN_NS_MIN))
+        return ReconcileResult(cooldown_ns=max(cooldown_ns, _COOLDOWN_AFTER_WRITE_NS_MIN))
 
     async def _mirror(
         self,

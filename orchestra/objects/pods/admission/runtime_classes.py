@@ -15,7 +15,7 @@ from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
 # Handlers that need no warning: Orchestra's runtime ("orchestra"), its two modes ("host" runs plain
-# processes, "namespaces" isolates them in Linux namespaces), and ordinary OCI runtimes, which it can replace.
+# processes, "namespaces" isolates them in Linux namespaces), and OCI runtimes that are not sandboxed.
 _SUPPORTED_HANDLERS = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
 # Substrings that identify sandboxed runtimes, which give a pod its own kernel or virtual machine.
 _SANDBOX_MARKERS = ("firecracker", "gvisor", "kata", "krun", "runsc")

@@ -26,7 +26,8 @@ _LIGHT_USAGE_MAX: Final = 0.1
 
 # How long a request waits for a seat, as in Kubernetes.
 WAIT_SECONDS_MAX: Final = 15.0
-# A request that has waited this long for I/O is idle. It loses its seat if another request needs one.
+# A request that has waited this long for I/O is idle. If another request needs a seat, the idle request loses
+# its own, and continues without one.
 IDLE_SECONDS: Final = 1.0
 # The most seats that one flow may hold: LIGHT_SEATS while the flow is light, HEAVY_SEATS while it is heavy.
 # Priority levels without queues ignore these limits.
@@ -36,7 +37,7 @@ HEAVY_SEATS: Final = 4
 _SWEEP_FLOWS_MIN: Final = 256
 # A flow without requests counts as unused once its recent usage has decayed to this value.
 _NEGLIGIBLE_USAGE: Final = 0.001
-# The end of the error message, by the `reason` label of Kubernetes' metrics.
+# Maps each `reason` label of Kubernetes' metric for rejected requests to the end of the error message.
 _REASONS: Final = {
     "concurrency-limit": "has no free seat",
     "queue-full": "has too many such requests waiting",
@@ -157,7 +158,7 @@ class Flow(LoopUsage):
 
 
 class WakeupFuture(Protocol):
-    """The part of `asyncio.Future` that a waiting request uses. This package must not import asyncio."""
+    """The part of `asyncio.Future` that a waiting request uses. A lint rule forbids importing asyncio."""
 
     def done(self) -> bool:
         """Whether the wait is over."""
@@ -197,9 +198,9 @@ def reject_request(level: PriorityLevel, reason: str) -> TooManyRequests:
 class Seats:
     """Limits the requests that each priority level has in progress. Further requests wait, or are rejected.
 
-    Each flow has a queue of its own, so Kubernetes' shuffle sharding is not needed: `handSize` queues of
-    `queueLengthLimit` requests become one queue with the same total length. `get_flow` removes unused flows
-    from time to time, to bound the memory.
+    Each flow has a queue of its own, so Kubernetes' shuffle sharding is not needed. That queue holds
+    `handSize` * `queueLengthLimit` requests, as many as one flow can queue in Kubernetes. `get_flow` removes
+    unused flows from time to time, to bound the memory.
     """
 
     def __init__(self) -> None:
@@ -355,8 +356,8 @@ class Pacing:
         self._resumed: Ticket | None = None
         # The flow of the most recent step.
         self._last_flow: Flow | None = None
-        # The last time at which more than one caller was active: a step followed one of another flow, or an
-        # exempt request arrived. The main lane gets _ALONE_FRACTION once this is _ALONE_SECONDS ago.
+        # The last time at which a step followed one of another flow, or a request that bypasses pacing
+        # arrived. The main lane gets _ALONE_FRACTION once this is _ALONE_SECONDS ago.
         self._shared_at = -_ALONE_SECONDS
 
     def note_exempt(self, now: float) -> None:

@@ -11,8 +11,8 @@ encoding. A custom kind is one that a CustomResourceDefinition (CRD) defines.
 
 The base class `Writer` provides these helpers:
 
-- `_run_pure` runs a step without I/O, in a thread if its `size` is large. `weight_of` estimates that size in
-  bytes.
+- `_run_pure` runs a step without I/O, in a thread if `work_bytes`, the size of its input, is large.
+  `weight_of` estimates that size for an object.
 - `_with_custom_version` looks up the request's API version in a custom kind's CRD, and sets `view` to it.
 - `_custom.writer` builds the CreateWrite or UpdateWrite for a custom kind.
 - `_managers` records managed fields. Its `form_in_version` returns a kind's Resource for an apiVersion.
@@ -49,7 +49,7 @@ from orchestra.store.objects.writes.operations import CreateWrite, UpdateWrite
 
 Outcome = Literal["created", "configured", "unchanged"]
 
-# A manifest up to this size is processed on the event loop, and a larger one in a thread.
+# `server_apply` processes a manifest up to this size on the event loop, and a larger one in a thread.
 _SHORT_BODY_BYTES = 4 << 10
 
 
@@ -68,11 +68,11 @@ class ApplyingWriter(Writer):
         if not name:
             raise BadRequest("apply needs metadata.name: a generateName works with create only")
         write_options = self._with_custom_version(kind, write_options, obj)
-        size = weight_of(obj)
+        work_bytes = weight_of(obj)
         old = None
         # The object as JSON, with its new last-applied annotation.
         manifest = await self._run_pure(
-            kind, write_options, size, partial(patching.applied_manifest, obj, write_options.view)
+            kind, write_options, work_bytes, partial(patching.applied_manifest, obj, write_options.view)
         )
 
         def merge_into(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":
@@ -95,13 +95,13 @@ class ApplyingWriter(Writer):
                     subresource="",
                     dry_run=dry_run,
                     write_options=write_options,
-                    work_bytes=size,
+                    work_bytes=work_bytes,
                 )
             except NotFound:
                 with suppress(AlreadyExists):
                     # `first_applied` returns a copy of `obj` with the last-applied annotation.
                     annotated = await self._run_pure(
-                        kind, write_options, size, partial(patching.first_applied, obj, manifest)
+                        kind, write_options, work_bytes, partial(patching.first_applied, obj, manifest)
                     )
                     created = await self.create(annotated, dry_run=dry_run, write_options=write_options)
                     return created, "created"
@@ -129,8 +129,8 @@ class ApplyingWriter(Writer):
 
         Returns the object, and whether it was created.
 
-        body: the manifest as parsed JSON, in the version `write_options.view`, or in any version of the kind
-            if that is None. For the subresource "scale" it is a Scale.
+        body: the manifest as parsed JSON. It must have the API version of `write_options.view`, or any
+            version of the kind if `view` is None. For the subresource "scale" it is a Scale.
         force: whether to take over conflicting fields from other managers.
         Raises: Conflict, which lists the fields that other managers own; BadRequest; Invalid; NotFound.
         """
@@ -146,8 +146,8 @@ class ApplyingWriter(Writer):
         elif kind.is_built_in:
             lifecycle.check_has_subresource(kind, subresource, name)
         scope = self._managers.scope(kind, subresource, write_options)
-        # Any size over OFFLOAD_THRESHOLD_BYTES makes the steps run in a thread.
-        size = OFFLOAD_THRESHOLD_BYTES + 1 if exceeds_size(body, _SHORT_BODY_BYTES) else 0
+        # Any value over OFFLOAD_THRESHOLD_BYTES makes the steps run in a thread.
+        work_bytes = OFFLOAD_THRESHOLD_BYTES + 1 if exceeds_size(body, _SHORT_BODY_BYTES) else 0
 
         def parse_manifest() -> dict[str, Any]:
             if not kind.is_built_in:
@@ -156,7 +156,7 @@ class ApplyingWriter(Writer):
             # SCALE describes the kind Scale. The result is the body without its apiVersion and kind.
             return validate_configuration(SCALE if subresource == "scale" else scope.form, body)
 
-        config = await self._run_pure(kind, write_options, size, parse_manifest)
+        config = await self._run_pure(kind, write_options, work_bytes, parse_manifest)
 
         def merge(scope: WriteScope, write_options: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
             new, packed_managed_fields = _merge_manifest(scope, old, config, force, write_options.view)
@@ -166,11 +166,11 @@ class ApplyingWriter(Writer):
         async def build_update(old: ApiObject) -> UpdateWrite | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(
-                    kind, old, merge, subresource, dry_run, write_options, size
+                    kind, old, merge, subresource, dry_run, write_options, work_bytes
                 )
-            larger = max(size, weight_of(old))
+            merge_bytes = max(work_bytes, weight_of(old))
             new, packed_managed_fields = await self._run_pure(
-                kind, write_options, larger, partial(merge, scope, write_options, old)
+                kind, write_options, merge_bytes, partial(merge, scope, write_options, old)
             )
             return UpdateWrite(
                 kind,
@@ -184,7 +184,9 @@ class ApplyingWriter(Writer):
 
         async def create() -> CreateWrite:
             merge_into_empty = partial(_merge_manifest, scope, None, config, force, write_options.view)
-            new, packed_managed_fields = await self._run_pure(kind, write_options, size, merge_into_empty)
+            new, packed_managed_fields = await self._run_pure(
+                kind, write_options, work_bytes, merge_into_empty
+            )
             if new.metadata.uid:
                 raise Conflict(
                     f'Operation cannot be fulfilled on {kind.resource} "{name}": uid mismatch: the provided '

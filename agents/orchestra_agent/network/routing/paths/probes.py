@@ -1,8 +1,8 @@
 """The format of the probes with which nodes test the network paths between them.
 
 A probe is an ICMP echo request, so the other node's kernel replies even while the node agent there is busy,
-down or too old to know about probes. For most kinds of probes, that agent sends a second reply. It captures
-probes with a packet socket, as tcpdump does, so it replies even if its node's firewall drops pings.
+down or too old to know about probes. For most kinds of probes, a working agent sends a second reply. It
+captures probes with a packet socket, as tcpdump does, so it replies even if its node's firewall drops pings.
 `sockets.py` sends and receives the packets that this module encodes.
 
 Each node has the first host address of its pod CIDR, such as 10.244.1.1. This address is called its
@@ -18,8 +18,9 @@ from typing import Final, NamedTuple
 from orchestra.linux.ip import Ip, IpNetwork, checksum
 from orchestra_agent.network.addressing.layout import gateway_of, mac_of, vni_of
 
-# The values of a probe's ICMP identifier field. The filter on the agent's packet socket passes only echo
-# requests with AGENT_ID, so one with KERNEL_ONLY_ID is answered only by the kernel.
+# The values of the ICMP identifier field. The filter on the agent's packet socket passes only echo requests
+# with AGENT_ID, so one with KERNEL_ONLY_ID is answered only by the kernel. An agent's reply also carries
+# KERNEL_ONLY_ID.
 KERNEL_ONLY_ID = 0x4F50
 AGENT_ID = 0x4F51
 # These five tables are keyed by IP version. The first two have ICMP message types.
@@ -50,7 +51,7 @@ class ProbeKind(IntEnum):
     NODE_ADDRESS_PING = 2
     # Goes through the tunnel regardless of the routes, and so does the agent's reply.
     TUNNEL_PING = 3
-    # Goes through the tunnel, and asks the other node to route through the tunnel too. No reply is expected.
+    # Goes through the tunnel, and asks the other node to route through it too. Its agent does not reply.
     USE_TUNNEL = 4
     # An agent's reply. The kernel's reply is an exact echo, and so has the kind of the probe.
     AGENT_REPLY = 5

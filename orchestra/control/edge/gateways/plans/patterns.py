@@ -15,7 +15,7 @@ from orchestra.pb import custom
 # The limit for the total size of one route's patterns. The regex library RE2 compiles a pattern to a program,
 # and measures its size in instructions.
 INSTRUCTIONS_MAX: Final = 60_000
-_TYPE: Final = "RegularExpression"
+_REGEX_MATCH_TYPE: Final = "RegularExpression"
 
 
 class _TooManyInstructions(Exception):
@@ -25,7 +25,7 @@ class _TooManyInstructions(Exception):
 def has_patterns(route: custom.CustomObject) -> bool:
     """Whether a route may have a regular expression. It searches the JSON text without parsing it."""
     # `content` is the object's spec and status, as JSON bytes.
-    return _TYPE.encode() in route.content
+    return _REGEX_MATCH_TYPE.encode() in route.content
 
 
 def compile_ahead(route: custom.CustomObject) -> None:
@@ -48,7 +48,7 @@ def compile_ahead(route: custom.CustomObject) -> None:
 def _patterns(value: object) -> Iterator[str]:
     """Yields the patterns in a route's spec: those for paths, headers, query parameters and gRPC methods."""
     if isinstance(value, dict):
-        if value.get("type") == _TYPE:
+        if value.get("type") == _REGEX_MATCH_TYPE:
             yield from (
                 value[key] for key in ("value", "service", "method") if isinstance(value.get(key), str)
             )

@@ -75,7 +75,10 @@ def _conditions(
 
 
 def _keep_order(before: Sequence[Json], after: list[Json]) -> list[Json]:
-    """Returns `after`, or `before` if only the order differs, so that controllers do not fight over it."""
+    """Returns `after`, or `before` if only the order differs.
+
+    Otherwise two controllers that share the list could reorder it back and forth forever.
+    """
     return list(before) if len(before) == len(after) and all(each in before for each in after) else after
 
 
@@ -90,7 +93,7 @@ def gateway_status(
 ) -> Json:
     """The status of a Gateway. `attached(name)` returns the number of routes of the listener with that name.
 
-    `programmed` has the parts of the status that depend on the nodes:
+    The ProgrammedStatus has the parts of the status that depend on the nodes. Its fields are:
     - `addresses` and `programmed`: the Gateway's addresses, and its condition Programmed.
     - `listeners` and `resolved`: each listener's conditions Programmed and ResolvedRefs, by its name.
     """
@@ -153,7 +156,8 @@ def route_status(
 
     refusal: the error that a node has reported for a rule of the route that HAProxy cannot serve, or "".
     conflicts: the route's rules that are not served because older routes take precedence. A conflict's
-        `winner` names the older route that gets the same requests. For an empty one, see `_amend_accepted`.
+        `winner` names the older route that gets the same requests. `winner` is "" if older routes have
+        instead used up the number of rules that one hostname may have.
     """
     stored = before.get("parents", [])
     parents = [each for each in stored if each["controllerName"] != CONTROLLER]
@@ -183,8 +187,7 @@ def _amend_accepted(
             False, "UnsupportedValue", f"The proxy answers 500 for a rule that it cannot serve: {refusal}"
         )
     if names := sorted({conflict.host.name or "*" for conflict in conflicts if not conflict.winner}):
-        # Orchestra limits the number of rules for one hostname, and older routes count first. A conflict
-        # without a winner means that this route's rules for the hostname do not fit within that limit.
+        # These hostnames have reached Orchestra's limit on the number of rules.
         message = f"Older routes have all the rules that one host may have: {', '.join(names)}"
         return ConditionValue(False, "UnsupportedValue", message)
     if conflicts:
