@@ -49,8 +49,9 @@ class AgentSettings:
     shutdown_seconds: float = 60.0
     # The part of `shutdown_seconds` that is reserved for critical pods, which stop last.
     shutdown_critical_seconds: float = 10.0
-    # If the agent is killed and no new agent starts within this time, the node's containers are killed too. A
-    # negative value means never. None means 15 s with `stop_pods_on_exit`, and otherwise never.
+    # Containers are started by a separate process, which outlives the agent. If no new agent starts within
+    # this time after the agent was killed, that process kills the containers. A negative value means never.
+    # None means 15 s with `stop_pods_on_exit`, and otherwise never.
     linger_seconds: float | None = None
     # The working directory of containers that specify none. With "", each gets a private directory.
     working_directory: str = ""

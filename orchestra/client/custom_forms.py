@@ -48,8 +48,8 @@ def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
 def from_message(message: api.CustomObject, kind: object) -> ParsedObject | dict[str, Any]:
     """Converts the object of a response.
 
-    `kind` is the kind as it was passed to the client's method. If it is a `CustomKind` instance, the result
-    is a ParsedObject. Otherwise it is a manifest.
+    `kind` is the argument with which the caller told the client which kind it wants. If it is a `CustomKind`
+    instance, the result is a ParsedObject. For any other value it is a manifest.
     """
     content = json.loads(message.json or "{}")
     if isinstance(kind, CustomKind):

@@ -1,8 +1,8 @@
 """Converts objects between the messages of the Objects gRPC service and the store that keeps them.
 
 The handlers in `objects.py` do that through an `ObjectRepresentation`, so they treat all kinds alike. This
-base class is for built-in kinds, whose messages are stored as they are. `custom.py` has the subclass for
-custom kinds.
+base class is for built-in kinds, whose objects have the same protobuf type in requests and in the store.
+`custom.py` has the subclass for custom kinds.
 
 An *envelope* is the message `api.Object`, a oneof with a field for each kind. `unwrap` returns the object in
 it. *Planned objects* are objects that a dry run should assume to exist. For example, the dry run of a
@@ -45,8 +45,8 @@ _PLANNED_BYTES_MAX: Final = 16 << 10
 class ObjectRepresentation:
     """The representation of a built-in kind in requests and responses."""
 
-    # For a custom kind, the API version that the request uses, such as v1beta1 of a CustomResourceDefinition.
-    # The handlers pass it on when they read or watch objects. None for a built-in kind.
+    # For a custom kind, the resource in the API version that the request uses, such as widgets in
+    # example.com/v1beta1. The handlers pass it on when they read or watch objects. None for a built-in kind.
     version: Resource | None = None
 
     def __init__(self, kind: Kind) -> None:

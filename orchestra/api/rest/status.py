@@ -40,8 +40,9 @@ _CODES: Final = {
     "ServiceUnavailable": 503,
     "Timeout": 504,
 }
-# A Status lists at most this many causes, and each of its texts is truncated to this length.
+# A Status lists at most this many causes.
 _CAUSES_MAX: Final = 200
+# Messages, names and field paths in a Status are truncated to this length.
 _TEXT_CHARS_MAX: Final = 64 << 10
 
 
@@ -90,14 +91,14 @@ def failure_status(error: ApiError, group: str = "") -> Status:
     # `error.kind` is a resource (`deployments`) or a kind (`Deployment`), perhaps followed by `.GROUP`.
     # Kubernetes' errors name the group, so `group` is used where `error.kind` has none. For example,
     # `Deployment "web" is invalid` becomes `Deployment.apps "web" is invalid`, and `details.group` is `apps`.
-    kind, _, own_group = error.kind.partition(".")
-    if not own_group and group and error.message.startswith(f"{kind}.{group} "):
-        own_group = group
-    elif not own_group and kind[:1].isupper():
-        own_group = "autoscaling" if kind == "Scale" else group
-        if own_group and error.message.startswith(f'{kind} "'):
-            status.message = _sanitize(f"{kind}.{own_group}{error.message.removeprefix(kind)}")
-    for field, value in (("name", error.name), ("group", own_group), ("kind", kind)):
+    kind, _, error_group = error.kind.partition(".")
+    if not error_group and group and error.message.startswith(f"{kind}.{group} "):
+        error_group = group
+    elif not error_group and kind[:1].isupper():
+        error_group = "autoscaling" if kind == "Scale" else group
+        if error_group and error.message.startswith(f'{kind} "'):
+            status.message = _sanitize(f"{kind}.{error_group}{error.message.removeprefix(kind)}")
+    for field, value in (("name", error.name), ("group", error_group), ("kind", kind)):
         if value:
             setattr(details, field, _sanitize(value))
     for each in error.violations[:_CAUSES_MAX]:
@@ -121,8 +122,8 @@ def _with_nil_paths(error: ApiError) -> ApiError:
         each._replace(path="<nil>") if not each.path or isinstance(each, CombinatorViolation) else each
         for each in error.violations
     ]
-    # `invalid` generates the error's message from the violations. That would overwrite a custom message,
-    # which an error has if `message_lists_violations` is false.
+    # `invalid` builds a new error whose message lists the violations. So an error with a hand-written message
+    # (`message_lists_violations` is false) is left as it is.
     if violations == list(error.violations) or not error.message_lists_violations:
         return error
     return invalid(error.kind, error.name, violations)

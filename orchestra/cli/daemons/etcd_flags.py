@@ -58,18 +58,18 @@ def etcd_settings(options: Any, given_flags: set[str]) -> tuple[tuple[str, ...],
     # An address without a scheme has the scheme of the previous one.
     scheme = ""
     schemes = set()
-    found = []
+    addresses = []
     for part in filter(None, map(str.strip, store.split(","))):
         scheme = next((each for each in _SCHEMES if part.startswith(each)), scheme)
         schemes.add(scheme)
         if address := part.removeprefix(scheme).removesuffix("/"):
             # `check_address` returns a well-formed address, and raises UsageError for any other.
-            found.append(check_address(address))
-    if not found:
+            addresses.append(check_address(address))
+    if not addresses:
         raise UsageError(f"--store={store} names no address: {_STORE_SYNTAX}")
     if len(schemes) > 1:
         raise UsageError(f"--store={store} mixes {' and '.join(sorted(schemes))}: use one for all members")
-    return tuple(found), _access(options, scheme, [flag for flag in _TLS_FILES if flag in given_flags])
+    return tuple(addresses), _access(options, scheme, [flag for flag in _TLS_FILES if flag in given_flags])
 
 
 def _access(options: Any, scheme: str, tls_flags: list[str]) -> EtcdAccess:
@@ -79,6 +79,7 @@ def _access(options: Any, scheme: str, tls_flags: list[str]) -> EtcdAccess:
     if bool(options.etcd_certfile) != bool(options.etcd_keyfile):
         raise UsageError("--etcd-certfile and --etcd-keyfile need each other")
     user, password = _user_and_password(options, os.environ)
+    # The scheme etcd:// uses TLS only if one of the TLS flags is set.
     tls = bool(tls_flags) or scheme == "https://"
     return EtcdAccess(
         tls=tls,

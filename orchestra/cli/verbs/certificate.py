@@ -25,18 +25,18 @@ from orchestra.objects.strategies.certificate_signing_request import (
 )
 
 
-async def _record_decision(session: Session, request: ApiObject, verb: str, decision: str) -> ApiObject:
+async def _record_decision(session: Session, csr: ApiObject, verb: str, decision: str) -> ApiObject:
     """Adds the condition `decision` (Approved or Denied) to a request, and returns the updated request.
 
     `verb` is "approve" or "deny". Raises: OrchestraError if the request has the opposite condition.
     """
     # A kind's `message` is the protobuf class of its objects.
-    if not isinstance(request, CERTIFICATE_SIGNING_REQUEST.message):
-        raise UsageError(f"{object_name(request)} is not a certificate signing request")
+    if not isinstance(csr, CERTIFICATE_SIGNING_REQUEST.message):
+        raise UsageError(f"{object_name(csr)} is not a certificate signing request")
     # `decisions_of` returns the request's Approved and Denied conditions.
-    earlier_decision = next((each.type for each in decisions_of(request)), "")
+    earlier_decision = next((each.type for each in decisions_of(csr)), "")
     if earlier_decision == decision:
-        return request
+        return csr
     if earlier_decision:
         advice = (
             "`orchestra user revoke` ends a certificate"
@@ -44,16 +44,16 @@ async def _record_decision(session: Session, request: ApiObject, verb: str, deci
             else "create a new one"
         )
         raise OrchestraError(
-            f'the request "{request.metadata.name}" is already {earlier_decision.lower()}: {advice}'
+            f'the request "{csr.metadata.name}" is already {earlier_decision.lower()}: {advice}'
         )
     add_condition(
-        request,
+        csr,
         decision,
         reason=f"Orchestra{verb.title()}",
         message=f"by orchestra certificate {verb}",
         now_ns=time.time_ns(),
     )
-    return await session.client.update(request, subresource="approval")
+    return await session.client.update(csr, subresource="approval")
 
 
 async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
@@ -64,8 +64,8 @@ async def _approve_or_deny(verb: str, decision: str, session: Session) -> int:
     session.arguments = [word if "/" in word else f"csr/{word}" for word in session.arguments]
     # Fetches the objects that the arguments and -f name.
     found = await find(session)
-    for request in found.objects:
-        changes.report(await _record_decision(session, request, verb, decision), decision.lower())
+    for csr in found.objects:
+        changes.report(await _record_decision(session, csr, verb, decision), decision.lower())
     # Prints the changed objects if -o asks for them.
     changes.finish()
     # Fails if some of the named objects could not be fetched.

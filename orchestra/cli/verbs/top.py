@@ -92,11 +92,11 @@ async def _top_nodes(session: Session, name: str) -> int:
 
 async def _top_pods(session: Session, name: str) -> int:
     options = session.options
-    # `session.namespace` is "" with --all-namespaces.
+    # `session.namespace` is "" with --all-namespaces, and otherwise equals `session.settings.namespace`.
     answer = await session.client.pod_usage(
         session.namespace, name, labels=options.selector, fields=options.field_selector
     )
-    # These nodes have not answered the master in time.
+    # A node is "silent" if its agent (Orchestra's kubelet) is disconnected or has not answered in time.
     for node in answer.silent_nodes:
         session.warn(f"warning: node {node} does not report the usage of its pods")
     if not answer.pods:

@@ -2,9 +2,9 @@
 
 The Scheduler calls `bind` for a pod that fits on a node without preemption and has no unbound
 PersistentVolumeClaims. For any other pod it calls `prepare`, which evicts the victims of a preemption,
-selects the node for the unbound claims, or reports that the pod is unschedulable. A pod's "key" is its
-namespace/name. As in kube-scheduler, a pod is "assumed" on a node from the decision until the informer shows
-its binding.
+annotates the unbound claims with the chosen node, or reports that the pod is unschedulable. A pod's "key" is
+its namespace/name. As in kube-scheduler, a pod is "assumed" on a node from the decision until the informer
+shows its binding.
 
 The `SchedulerCache` has the scheduling queue, the uid of each pod by its key (`uids`), and the uids of the
 pods that are `assumed` or for which `prepare` is running (`preparing`). Its `release` frees the resources
@@ -51,7 +51,7 @@ class Binder:
         self._cache = cache
         self._preemptor = preemptor
         # The scheduler's account of the disk space that is free for provisioning PersistentVolumes.
-        self._space = space
+        self._disk_capacity = space
         self._recorder = recorder
         self._clock = clock
 
@@ -81,8 +81,9 @@ class Binder:
 
     def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
         self._cache.assumed.discard(pod.metadata.uid)
-        # If admission has refused the binding, the pod is certainly not bound. After any other error, such as
-        # a timeout, the write may still have taken effect, so the pod's resources stay reserved.
+        # If a webhook or policy has refused the binding, the pod is certainly not bound. After another error,
+        # such as a timeout, the write may have taken effect. So the resources stay reserved for the pod, and
+        # the next attempt to schedule it releases them if it is still unbound.
         if error.is_from_review:
             self._cache.release(pod.metadata.uid)
         # With `unschedulable=False`, the pod is retried when its back-off ends, even if nothing has changed.
@@ -112,8 +113,8 @@ class Binder:
             self._cache.preparing.discard(pod.metadata.uid)
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
-        # `is_harmless` marks the victims that need no eviction: terminating pods, and pending pods for which
-        # the scheduler has only reserved resources on this node. Those reservations are released here.
+        # Two kinds of victim need no eviction, and have `is_harmless` set: terminating pods, and unbound pods
+        # for which the scheduler has only reserved resources on this node. This releases those reservations.
         for victim in preemption.victims:
             if victim.is_harmless and not victim.pod.spec.nodeName:
                 self._cache.release(victim.pod.metadata.uid)
@@ -134,7 +135,7 @@ class Binder:
             await self._objects.update(changed)
         except ApiError as error:
             # Frees the disk space that the scheduler has reserved for the claim on that node.
-            self._space.forget_claim(claim.metadata.uid)
+            self._disk_capacity.forget_claim(claim.metadata.uid)
             log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
             self._cache.queue.failed(key, self._clock.monotonic_ns(), unschedulable=False)
 

@@ -2,10 +2,13 @@
 
 The backup is copied over SSH to the host of the first master, whose data directory is restored from it. The
 other hosts then join as usual, and at the end the persistent volumes are restored. `launch.py` calls these
-steps. A `FleetOperation` is one run of an `orchestra fleet` command: `remotes` has all of its hosts, and
-`working` those without a `failure`. Its `cluster` is a client that runs `orchestra` commands over SSH on a
-master's host. A host's `installed.roles` are the services that are set up on it, MASTER (control plane) and
-AGENT (node). The "inventory" is the user's list of the hosts and their settings.
+steps.
+
+A `FleetOperation` is one run of an `orchestra fleet` command: `remotes` has all of its hosts, and `working`
+those on which no step has failed (`failure`). Its `cluster` is a client that runs `orchestra` commands over
+SSH on one of the `master_hosts()`, the hosts whose master has joined the cluster. A host's `installed.roles`
+are the services that are set up on it, MASTER (control plane) and AGENT (node). The "inventory" is the user's
+list of the hosts and their settings.
 """
 
 import math
@@ -66,6 +69,7 @@ class FleetRestore:
         await remote.shell.run(_CLEAR_INTERRUPTED_SCRIPT, _DATA_DIR_LINK, str(settings["data-dir"]))
         initial_cluster = f"--initial-cluster={remote.name}={host_port(remote.address, PEER_PORT)}"
         arguments = f"--name={remote.name}", f"--data-dir={settings['data-dir']}", initial_cluster
+        # By default, this command reads the keys from the backup's path plus ".keys".
         await remote.run_orchestra("snapshot", "restore", _BACKUP_FILE, *arguments, seconds=math.inf)
         await remote.shell.run('rm -f "$1"', f"{_BACKUP_FILE}.keys")
         # The restore writes the keys into the data directory, but the inventory may name another place.

@@ -51,7 +51,7 @@ class SystemService(ABC):
 
     @abstractmethod
     def install(self, program: str) -> str:
-        """Sets the service up to run `program`, the path of `orchestra`, at each boot. It does not start it.
+        """Sets the service up to run `program`, the path of `orchestra`, at each boot, but not now.
 
         Returns a sentence for the user that names the init system and the file that was written.
         """
@@ -105,7 +105,7 @@ class SystemService(ABC):
             temporary.unlink(missing_ok=True)
 
     def _start_error(self, problem: str) -> OrchestraError:
-        """Returns an error that reads "the ROLE PROBLEM", and quotes the last lines of the service's log."""
+        """Returns an error that quotes the service's last log lines. `problem` continues "the agent ..."."""
         role = self.layout.role
         lines = "".join(f"\n  {line}" for line in self.logs(_FAILURE_LOG_LINES).splitlines())
         ending = f" Its log ends:{lines}" if lines else ""
@@ -122,7 +122,7 @@ def running_status(pid: int, *remarks: str) -> ServiceStatus:
 def run_command(*command: str, seconds: float = _COMMAND_SECONDS, check: bool = True) -> str:
     """Runs a command detached from the caller's terminal, and returns its standard output.
 
-    It gets the same fixed environment variables as the service, and not the caller's.
+    Its environment is SERVICE_ENVIRONMENT, as for the service itself. It inherits nothing from the caller's.
 
     Raises: CommandTimeout after `seconds`; OrchestraError if it cannot start or, with `check`, if it fails.
     """

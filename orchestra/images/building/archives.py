@@ -77,7 +77,7 @@ def is_layout(path: Path) -> bool:
 async def read_archive(path: Path, workspace: BuildWorkspace) -> list[NamedImage]:
     """Returns the images in an archive or an OCI layout, of which there is at least one.
 
-    Checking the digests of the blobs is left to the registry that receives them.
+    The digests of an OCI layout's layers are not checked here, but by the registry that they are pushed to.
 
     Raises: BuildError, OSError.
     """
@@ -100,7 +100,7 @@ async def read_archive(path: Path, workspace: BuildWorkspace) -> list[NamedImage
     return found
 
 
-class _Header(tarfile.TarInfo):
+class _SizeLimitedTarInfo(tarfile.TarInfo):
     def _proc_member(self, archive: tarfile.TarFile) -> Any:
         """Refuses an oversized extended header, which tarfile would read into memory whatever its size.
 
@@ -112,21 +112,21 @@ class _Header(tarfile.TarInfo):
 
 
 def _unzipped(file: io.BufferedReader) -> io.BufferedReader | gzip.GzipFile:
-    """Decompresses a file if it is gzipped. tarfile's own streams read only the first gzip member."""
+    """Decompresses a file if it is gzipped. tarfile would stop after the first of several gzip streams."""
     return gzip.GzipFile(fileobj=file) if file.peek(2).startswith(b"\x1f\x8b") else file
 
 
 def _unpack(path: Path, workspace: BuildWorkspace) -> dict[str, Path]:
     """Copies an archive's files to scratch paths, and returns these by the names in the archive.
 
-    The names are never used as paths on this machine.
+    The names are never used as paths on this machine, so a name such as `../x` can do no harm.
     """
     files = {}
     links = {}
     try:
         with (
             open_to_read(path) as file,
-            tarfile.open(fileobj=_unzipped(file), mode="r|*", tarinfo=_Header) as archive,
+            tarfile.open(fileobj=_unzipped(file), mode="r|*", tarinfo=_SizeLimitedTarInfo) as archive,
         ):
             for count, each in enumerate(archive):
                 if count == _TAR_ENTRIES_MAX:
@@ -251,7 +251,7 @@ async def write_archive(images: Sequence[NamedImage], file: IO[bytes]) -> None:
         "oci-layout": canonical_json({"imageLayoutVersion": "1.0.0"}),
         "index.json": index.data,
         "manifest.json": canonical_json(for_docker),
-        # The index itself is left out, because it is already written as index.json.
+        # The manifests. `[:-1]` omits the top-level index, which is already written as index.json.
         **{_blob_name(each.descriptor): each.data for each in index.all_images()[:-1]},
     }
     with tarfile.open(fileobj=file, mode="w|") as archive:

@@ -20,7 +20,7 @@ FORBIDDEN: Final = "FieldValueForbidden"
 TOO_LONG: Final = "FieldValueTooLong"
 TOO_MANY: Final = "FieldValueTooMany"
 
-# If a fault's `detail` is a tuple, a part that is this object is replaced with the fault's formatted path.
+# A placeholder for the fault's formatted path in a `detail` tuple, as in `(PATH, " is too big")`.
 PATH: Final = object()
 # The most faults that are reported for one object.
 FAULTS_MAX: Final = 200

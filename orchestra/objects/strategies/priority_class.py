@@ -43,9 +43,9 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
             errors.required("preemptionPolicy", "leave the field out for its default")
 
     def validate(self, errors: FieldErrors, obj: scheduling.PriorityClass) -> None:
-        # `system` is set only for the name of a built-in class, such as system-node-critical.
-        system = priorities.SYSTEM_CLASSES.get(obj.metadata.name)
-        if system is not None and (obj.value, obj.globalDefault) == (system.value, False):
+        # The built-in classes, such as system-node-critical, are exempt from the rules below.
+        built_in = priorities.SYSTEM_CLASSES.get(obj.metadata.name)
+        if built_in is not None and (obj.value, obj.globalDefault) == (built_in.value, False):
             return
         if obj.metadata.name.startswith("system-"):
             errors.forbidden(

@@ -99,7 +99,6 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     def set_defaults(self, obj: apps.StatefulSet) -> None:
         spec = obj.spec
         update = obj.spec.updateStrategy
-        # `set_if_absent` sets a field that is absent, and `set_if_empty` one that is absent or empty.
         set_if_absent(spec, "replicas", 1)
         set_if_absent(spec, "revisionHistoryLimit", 10)
         set_if_empty(spec, "podManagementPolicy", "OrderedReady")
@@ -126,6 +125,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         self, errors: FieldErrors, obj: apps.StatefulSet, old: apps.StatefulSet | None
     ) -> None:
         for index, claim in enumerate(obj.spec.volumeClaimTemplates):
+            # Rejects an explicit `volumeMode: ""`, which `set_defaults` would replace.
             errors.not_empty_if_set(f"spec.volumeClaimTemplates[{index}].spec", claim.spec, "volumeMode")
 
     def validate(self, errors: FieldErrors, obj: apps.StatefulSet) -> None:
@@ -169,6 +169,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
 
     def update_warnings(self, new: apps.StatefulSet, old: apps.StatefulSet) -> Iterator[Violation]:
         if new.spec != old.spec:
+            # These are the warnings about the pod template.
             yield from super().warnings(new)
         # The capital S is no typo: Kubernetes spells the field path this way in its warnings for an update.
         yield from self._claim_and_history_warnings(new, resources_path="Spec.resources")

@@ -130,7 +130,7 @@ class Informer(ObjectCache[ObjectT_co]):
         self.changed_parts = ALL_PARTS
         # True while a list or a batch of events is only partly in the cache.
         self._is_applying = False
-        # True while the coalescer holds events that it has read from the watch but that are not applied yet.
+        # True while `_coalescer` (below) holds events from the watch that are not in the cache yet.
         self._is_reading_ahead = False
         self._revision = 0
         # Whether the next watch can start from `_revision`. If not, it must start with a full list.
@@ -382,6 +382,7 @@ class Informer(ObjectCache[ObjectT_co]):
             # decode. So cut large schemas out of the bytes first. Other objects are not changed.
             value = without_large_crd_schemas(self.kind, event.value)
             if value is not event.value:
+                # `with_object` copies the event, with `value` as the object's bytes.
                 event = event.with_object(event.type, value)
             return self._trim(event.obj)
         except UnreadableObject as error:
@@ -406,7 +407,8 @@ class Informer(ObjectCache[ObjectT_co]):
             # Deleted and created again since the last list: two changes, not an update.
             self._apply_change(key, None, None)
             old = None
-        # `put` updates the cache and its indexes, and returns the mask of the parts that may have changed.
+        # `put` updates the cache and its indexes, and removes the object if `new` is None. It returns the
+        # mask of the parts that may have changed.
         parts = self.put(key, new) if event is None else self.put(key, new, event.value, event.revision)
         self._call_handlers(self._handlers, old, new, parts)
         del submessages
@@ -420,7 +422,8 @@ class Informer(ObjectCache[ObjectT_co]):
     ) -> None:
         is_update = old is not None and new is not None
         for handler, wanted_parts in handlers:
-            # A handler for ALL_PARTS also gets the updates that change no part.
+            # `parts` is 0 if, for example, only managedFields have changed. A handler for ALL_PARTS is called
+            # even then.
             if is_update and not wanted_parts & parts and wanted_parts != ALL_PARTS:
                 continue
             self.changed_parts = parts

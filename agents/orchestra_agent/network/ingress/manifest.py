@@ -1,8 +1,9 @@
 """Builds the manifests of the static pods in which a node runs HAProxy for Ingresses and Gateway routes.
 
-There are two such pods. The proxy serves the routes. The relay exists only if the node agent is not root. In
-that case the proxy runs in a separate network namespace, so the relay listens on the machine's ports and
-forwards the connections to it (see `relay.py`). `pod.py` calls this module, which does no I/O.
+There are two such pods. The proxy serves the routes. The relay exists only if the node agent (Orchestra's
+kubelet) is not root. Such an agent runs its pods, including the proxy, inside a network namespace that is
+separate from the machine's. The relay listens on the machine's ports, and forwards the connections to the
+proxy (see `relay.py`). `pod.py` calls this module, which does no I/O.
 """
 
 import hashlib
@@ -38,13 +39,13 @@ class ProxyEnvironment:
     program: HAProxyProgram
     # The folders, besides the system's own, that the pods need in order to run the program.
     program_folders: tuple[str, ...]
-    # Whether the pods can run as PROXY_USER_ID. If not, they run as the same user as the node agent.
+    # Whether the pods can run as their dedicated user, PROXY_USER_ID. If not, they run as the agent's user.
     can_use_own_user: bool
     # Whether the node runs containers in Linux namespaces.
     is_isolated: bool
     # Whether the agent is root, and so can let the proxy listen on ports below 1024.
     is_root: bool
-    # The folder of the sockets between the relay and the proxy, or "" if there is no relay.
+    # The node's folder with the Unix sockets between the relay and the proxy, or "" if there is no relay.
     sockets: str = ""
 
 
@@ -52,7 +53,7 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
     """Returns the manifest of the proxy's pod or of the relay's. Its uid has a digest of its content.
 
     `name` is "orchestra-proxy" or "orchestra-relay" (RELAY), and the pod is named NAME-NODE. `folder` is the
-    folder from which its HAProxy reads the configuration.
+    path in the container at which STATE_VOLUME is mounted, and from which HAProxy reads its configuration.
     """
     pod = core.Pod()
     meta = pod.metadata

@@ -1,8 +1,9 @@
 """Computes the ports on which containers listen in a pod that has its own network namespace and IP address.
 
 Orchestra tells a program which port to listen on through the environment variables PORT and PORT_<NAME>, so
-the listening port can differ from the declared containerPort. Each port is returned as a `HostPort`, whose
-`host_port` is the listening port. `pods/sandboxes/network_attachment.py` is the main caller.
+the listening port can differ from the declared containerPort. Each port is returned as a `HostPort`. Despite
+its name, `HostPort.host_port` is here the listening port at the pod's address, and not Kubernetes' hostPort.
+`pods/sandboxes/network_attachment.py` is the main caller.
 """
 
 import itertools
@@ -23,8 +24,8 @@ def listening_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
     - If a container's `env` sets the port's variable (PORT or PORT_<NAME>) to the hostPort, it listens there.
     - If two containers that run at the same time would listen on the same port, the second gets a spare one.
 
-    Both exist because Orchestra can also run a pod without its own network namespace, with a listening port
-    on the node for each containerPort. Manifests that work that way must also work with a namespace.
+    Both keep manifests working that were written for nodes on which pods get no IP addresses of their own.
+    There, a container listens directly on its hostPort, or else on a free port that is picked for it.
     """
     containers = (*pod.spec.containers, *pod.spec.initContainers)
     declared = {

@@ -1,4 +1,4 @@
-"""Builds the `ContainerSpec` from which the container runtime starts a container, out of its manifest.
+"""Builds the `ContainerSpec` from which the container runtime starts a container, out of the pod's spec.
 
 `runner.py` calls `container_spec` for each run (each start of a container, numbered from 1). Orchestra runs
 containers in more ways than Kubernetes does:
@@ -8,8 +8,8 @@ containers in more ways than Kubernetes does:
   mounted at /app.
 - On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
   Environment variables then give them the real paths of their volumes.
-- The node agent may be an unprivileged user. With ranges in /etc/subuid and /etc/subgid it runs in a user
-  namespace that has `user_ids.agent_namespace.count` ids; otherwise that count is 0.
+- The node agent may be an unprivileged user. If /etc/subuid and /etc/subgid give that user ranges of ids, the
+  agent runs in a user namespace. `user_ids.agent_namespace.count` is the number of uids in it, or else 0.
 """
 
 import os
@@ -47,7 +47,7 @@ from orchestra_agent.volumes.mounts import devices_of, mounts_of, volume_paths
 
 @dataclass(frozen=True, slots=True)
 class StartContext:
-    """The inputs for a container's start that do not come from its manifest."""
+    """The inputs for a container's start that do not come from the pod's spec."""
 
     settings: AgentSettings
     # The inputs for environment variables: the node's and the pod's addresses, and default variables.
@@ -94,10 +94,11 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
     """Chooses the container's root file system."""
     if images.image is not None and not is_pushed_folder(images.image):
+        # `config.volumes` has the paths of the image's VOLUME instructions.
         return Root("image", images.layers, images.image.config.volumes)
     if is_confined(pod) or is_ingress_proxy(pod):
-        # A pod whose namespace enforces a Pod Security level, and the node's HTTP proxy for Ingresses, see
-        # only the node's programs and libraries, whose paths `visible_paths` lists.
+        # A pod that was admitted under the Pod Security level baseline or restricted (`is_confined`) sees
+        # only the node's programs and libraries (`visible_paths`). So does the node's proxy for Ingresses.
         return Root("programs", images.layers, shown=visible_paths())
     # The container sees the node's files, by default through a writable overlay ("node"). If the pod's
     # annotation NODE_FILES is "live", they are read-only instead, and later changes on the node show at once.
@@ -157,16 +158,17 @@ def container_spec(
     node = _with_base_variables(pod, context, security)
     keeps_image_variables = bool(node.kept_image_variables)
     if keeps_image_variables and ports is not None and node.pod_address != node.address:
-        # The pod has its own IP address, so add a default for HOST, which the image's own HOST overrides.
-        # It is the wildcard address, so that a server that binds to $HOST also listens on localhost. But if
-        # the container's command, args or env values mention HOST, as in `--advertise=$(HOST)`, it is the
-        # pod's address, because other pods may be told to connect to it.
+        # The pod has its own IP address, so replace the generated HOST, unless the image sets HOST itself.
+        # The new value is the wildcard address, so that a server that binds to $HOST also listens on
+        # localhost. But if the container's command, args or env values mention HOST, as in
+        # `--advertise=$(HOST)`, it is the pod's address, because other pods may be told to connect to it.
         variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
         node = replace(node, base=variables, kept_image_variables=variables)
     # The environment is computed twice: subPathExpr needs it, and it includes the volumes' paths.
     environment_without_volumes = environment_of(
         pod, container, node, ports, volumes={}, sources=context.variable_sources
     )
+    # Whether the root file system is an image, which is the same as `security.of_image`.
     in_image = image is not None and not is_pushed_folder(image)
     mounts = mounts_of(
         pod,
@@ -245,8 +247,8 @@ def container_spec(
 def _covers_service_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:
     """Whether a volume is mounted at the path of the ServiceAccount token, which is then not mounted.
 
-    If `in_image` is false, the token is also left out when a volume is mounted above that path, for example
-    at /var/run/secrets, unless that volume is an emptyDir (whose `kind` is "disk" or "memory").
+    If the root file system is not an image, the token is also left out when a volume is mounted above that
+    path, such as at /var/run/secrets, unless that volume is an emptyDir (whose `kind` is "disk" or "memory").
     """
     for mount in mounts:
         target = os.path.normpath(f"/{mount.target.lstrip('/')}").rstrip("/")

@@ -35,24 +35,24 @@ def nfs_arguments(source: core.NFSVolumeSource, options: Sequence[str]) -> list[
     return mount_arguments("nfs", f"{server}:{source.path}", options)
 
 
-def mount_arguments(kind: str, source: str, options: Sequence[str]) -> list[str]:
+def mount_arguments(fs_type: str, source: str, options: Sequence[str]) -> list[str]:
     """Returns the arguments of `mount` for any file system, without the mount point.
 
-    If `kind` is "", `mount` detects the type of the file system on the device.
+    If `fs_type` is "", `mount` detects the type of the file system on the device.
     """
-    return ["-t", kind or "auto", "-o", ",".join(["nodev", *options]), "--source", source]
+    return ["-t", fs_type or "auto", "-o", ",".join(["nodev", *options]), "--source", source]
 
 
-def format_if_blank(device: Path, kind: str) -> bool:
-    """Makes a file system of the type `kind` on a device if it is blank. Returns whether it did.
+def format_if_blank(device: Path, fs_type: str) -> bool:
+    """Makes a file system on a device if the device is blank. Returns whether it did.
 
     Raises: VolumeFailure, OSError.
     """
-    if not kind.isalnum():
-        raise VolumeFailure(f'fsType "{kind}" is not the name of a file system')
+    if not fs_type.isalnum():
+        raise VolumeFailure(f'fsType "{fs_type}" is not the name of a file system')
     with _FORMATTING:
         if is_blank := _is_blank(device):
-            _run([f"mkfs.{kind}", str(device)], _FORMAT_SECONDS)
+            _run([f"mkfs.{fs_type}", str(device)], _FORMAT_SECONDS)
     return is_blank
 
 
@@ -67,8 +67,8 @@ class SystemMounts:
     """Mounts file systems in the spawner's mount namespace.
 
     The agent runs outside that namespace, and reaches its `/some/path` as `{spawner_root}/some/path`.
-    `namespace` is the namespace's file for `nsenter --mount`, or "" if the spawner has no mount namespace of
-    its own. The methods block, and raise VolumeFailure and OSError.
+    `namespace` is the path under /proc by which `nsenter --mount` enters it, or "" if the spawner has no
+    mount namespace of its own. The methods block, and raise VolumeFailure and OSError.
     """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:

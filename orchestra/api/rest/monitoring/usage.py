@@ -28,8 +28,8 @@ from orchestra.pb.rest_v1_pb2 import ContainerMetrics, NodeMetrics, PodMetrics
 
 # An object, with the usage that its row of a Table shows.
 Row = tuple[NodeMetrics | PodMetrics, metrics.Usage]
-# The window is the period over which CPU usage is averaged. Node agents before Orchestra 0.5.0 report it as
-# 0, although theirs is at least this long.
+# The window is the period over which CPU usage is averaged. Node agents before Orchestra 0.5.0 do not report
+# it, so the field is 0. This lower bound of their real window is used instead.
 _WINDOW_MS_MIN = 1000
 
 
@@ -41,7 +41,7 @@ class UsageApi:
         self._clock = clock
 
     async def nodes(self, call: RestCall) -> HttpResponse | None:
-        """Answers with NodeMetrics."""
+        """Answers with NodeMetrics. The field selector is applied here, as NodesRequest has none."""
         fields = parse_field_selector(call.query.text("fieldSelector"), NodeMetrics)
         request = metrics.NodesRequest(name=call.target.name, label_selector=call.query.text("labelSelector"))
         rows = [

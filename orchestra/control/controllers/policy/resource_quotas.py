@@ -33,7 +33,7 @@ from orchestra.store.informer import Informer, latest
 class _KindUsage:
     """The usage of one quota by the objects of one kind."""
 
-    cache: Informer
+    informer: Informer
     # The running sum of the usage. Its `count(old, new)` replaces an object's old usage by the new one, and
     # its `size` is the number of counted objects.
     tally: quotas.UsageTally
@@ -45,7 +45,7 @@ class _KindUsage:
 
 
 class QuotasReconciler:
-    """Computes the usage of new quotas, and releases the usage of deleted objects.
+    """Computes the usage of new quotas, and subtracts the usage of deleted objects.
 
     It does not have to add the usage of a new object to a quota's status. The API server does that in the
     same transaction that stores the object.
@@ -81,14 +81,14 @@ class QuotasReconciler:
             if kind in quotas.kinds_counted(quota, known_kinds=[kind]):
                 self.queue.add(key_of(quota))
 
-    def _cache(self, kind: Kind) -> Informer:
+    def _informer(self, kind: Kind) -> Informer:
         """Returns the informer of a kind, and subscribes to it the first time that a quota names the kind."""
-        cache = self._context.informers.of(kind)
-        if cache not in self._subscribed:
-            self._subscribed.add(cache)
+        informer = self._context.informers.of(kind)
+        if informer not in self._subscribed:
+            self._subscribed.add(informer)
             # The handler is not called for the objects that are already cached.
-            cache.subscribe(self._changed, replays=False)
-        return cache
+            informer.subscribe(self._changed, replays=False)
+        return informer
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         obj = latest(old, new)
@@ -103,7 +103,7 @@ class QuotasReconciler:
                 self.queue.add(key)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
-        """Writes the quota's status if it has changed.
+        """Writes the status of the quota with this (namespace, name) if it has changed.
 
         The API server may add a new object's usage to the status at the same time, and that usage is not
         lost. If it was added before the quota is read here, the object is counted, because each informer is
@@ -121,17 +121,17 @@ class QuotasReconciler:
         object_count = 0
         # `stored` returns all kinds that the store holds, both built-in and custom.
         for kind in quotas.kinds_counted(quota, self._context.objects.kinds.stored()):
-            cache = self._cache(kind)
-            await cache.wait_revision(int(quota.metadata.resourceVersion))
+            informer = self._informer(kind)
+            await informer.wait_revision(int(quota.metadata.resourceVersion))
             usage = usages.get(kind)
             # A custom kind that is removed and added again gets a new informer, and is counted from scratch.
-            if usage is None or usage.cache is not cache:
+            if usage is None or usage.informer is not informer:
                 usage = usages[kind] = _KindUsage(
-                    cache, quotas.UsageTally(quota, kind), dict.fromkeys(cache.names(key[0]))
+                    informer, quotas.UsageTally(quota, kind), dict.fromkeys(informer.names(key[0]))
                 )
             async for name in iterate_time_sliced(list(usage.uncounted)):
                 del usage.uncounted[name]
-                usage.tally.count(None, cache.get(key[0], name))
+                usage.tally.count(None, informer.get(key[0], name))
             async for name in iterate_time_sliced(list(usage.changes)):
                 usage.tally.count(*usage.changes.pop(name))
             # `used_at` is a generator whose result is the total usage at that time, by resource name.

@@ -26,10 +26,10 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
-        # Every runtime except the one named "namespaces" runs containers without Linux namespaces.
+        # The node is taken to run containers in Linux namespaces if this label is "namespaces" or is absent.
         runtime = labels.get(RUNTIME_LABEL, "")
-        # Only an agent without root has these labels. runAsUser must then be `agent_user_id`, or be below
-        # `user_id_limit`.
+        # Only a node whose agent is not root has these labels. It can run a pod whose runAsUser equals
+        # `agent_user_id`, or is below `user_id_limit`.
         agent_user_id = labels.get(USER_LABEL, "")
         user_id_limit = labels.get(IDS_LABEL, "")
         missing = first_unmet_requirement(shape.isolation, runtime, agent_user_id, user_id_limit)

@@ -36,6 +36,7 @@ def validate_pod_status_update(errors: FieldErrors, new: core.Pod, old: core.Pod
     container_names = set[str]()
     for index, container in enumerate(status.containerStatuses[:]):
         path = f"status.containerStatuses[{index}]"
+        # `unique` also adds the name to `seen`.
         errors.unique(f"{path}.name", container.name, seen=container_names)
         errors.at_least(f"{path}.restartCount", container.restartCount, 0)
         # `ports` is Orchestra's extension of ContainerStatus: the ports on which the container listens.

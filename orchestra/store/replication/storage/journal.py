@@ -9,8 +9,8 @@ hold after every record, and so after any crash:
 - The hard state's commit index is that of an entry already written, or of an installed snapshot.
 - The entries have no gaps, and no committed entry is replaced.
 
-A journal that violates them is damaged, and cannot be opened. `WrongIdentity` is the error for a file that is
-intact, but belongs to another Raft member or has the format of another version of Orchestra.
+Opening a journal that violates them raises `Damaged`. If a file is intact, but belongs to another Raft member
+or has the format of another version of Orchestra, the error is `WrongIdentity` instead.
 
 `datadir.py` opens the journal, and the task that runs the Raft algorithm appends to it. All functions block:
 call them on an I/O thread.
@@ -100,7 +100,8 @@ class Journal:
         self._wal = Wal(disk, directory, identity, self._encode_segment_head, segment_bytes=segment_bytes)
         # The hard state that is on disk.
         self._hard_state = HardState()
-        # A newer hard state that waits for the next write, or None. Only its commit index differs.
+        # A newer hard state that waits for the next write, or None. It differs from `_hard_state` only in the
+        # commit index, which Raft can afford to lose in a crash.
         self._unwritten_hard_state: HardState | None = None
         # The index of the last entry, or that of `_mark` if no entry follows it.
         self._last_index = 0
@@ -123,7 +124,7 @@ class Journal:
 
     @property
     def last_index(self) -> int:
-        """The newest entry's index."""
+        """The index of the last entry, whether it is in the log or in the snapshot that the log follows."""
         return self._last_index
 
     def _encode_segment_head(self) -> bytes:
@@ -148,7 +149,7 @@ class Journal:
         Raises: StorageError, OSError.
         """
         heads = self._read_segment_heads()
-        # Replay starts at the last segment that begins before the snapshot's last entry.
+        # Replay starts at the last segment that begins at or before the snapshot's last entry.
         start = max((at for at, head in enumerate(heads) if head.last_index < snapshot.index), default=0)
         # The segments before `start` are not read, so the end of each is the `last_index` in the next one's
         # head. The other ends are 0 for now: `_Replay` sets them as it reads the entries.
@@ -199,6 +200,7 @@ class Journal:
             )
 
     def _damaged(self, problem: str) -> Damaged:
+        # REMEDY is the advice to the user with which the error's message ends.
         return Damaged(self._directory, offset=0, problem=problem, remedy=REMEDY)
 
     # Writing.
@@ -207,7 +209,8 @@ class Journal:
         """Makes a hard state and entries durable, with one write and one sync.
 
         The entries replace the log from the index of the first one on. A `hard_state` of None means that it
-        has not changed. If `sync` is False and only the commit index has changed, its write is deferred.
+        has not changed. `sync=False` matters only if there are no entries and only the commit index has
+        changed: nothing is then written until the next write or `close`.
 
         Raises: DiskFull, and then nothing was written; DiskFailed, and then the journal is unusable;
         ValueError if the arguments would violate the journal's invariants.
