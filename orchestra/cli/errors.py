@@ -25,6 +25,7 @@ def explain_encoding_error(error: Exception) -> Exception:
 
 def is_connection_failure(error: Exception) -> bool:
     """Whether the error means that no connection to any master (API server) could be made."""
+    # The client library words its connection errors this way. They have no exception class of their own.
     return isinstance(error, Unavailable) and error.message.startswith("cannot reach")
 
 

@@ -22,7 +22,7 @@ FILES_FOLDER: Final = "fs"
 METADATA_FILE: Final = "facts.json"
 _BOOT_ID_FILE: Final = "boot"
 _SYNCED_MARKER: Final = "synced"
-# In the root: the uid and gid maps of the user namespace in which a rootless agent has unpacked the images.
+# In DATA_DIR/images: the uid and gid maps of the user namespace in which a rootless agent unpacked images.
 _ID_MAPS_FILE: Final = "id-maps"
 
 
@@ -35,8 +35,8 @@ class ImageStoreLayout:
         self.layers = root / "layers"
         # A folder for each image, with its config, its list of layers and its names.
         self.records = root / "records"
-        # A folder for each image whose layers were merged into one tree of hard links, for use without
-        # overlayfs or as an image volume.
+        # A folder for each image whose layers were merged into one tree of hard links. Such a tree serves as
+        # an image volume, or as a container's files if overlayfs is unavailable.
         self.flat = root / "flat"
         # Compressed layers, which other nodes can download from this node instead of from a registry.
         self.blobs = root / "blobs/sha256"
@@ -76,8 +76,8 @@ class ImageStoreLayout:
         namespace. Returns whether anything was discarded. Raises: OSError.
 
         A store with images from release 0.4.0 is left as it is. That release unpacked all files with the
-        agent's own user as their owner. An agent that finds such images keeps running as that release did,
-        without the subordinate ids of /etc/subuid and /etc/subgid, so they need not be unpacked again.
+        agent's own user as their owner. An agent that finds such images does not use the subordinate ids of
+        /etc/subuid and /etc/subgid, so the images remain usable.
         """
         file = self.root / _ID_MAPS_FILE
         if self.has_images_without_id_maps or (file.is_file() and file.read_text(errors="replace") == maps):
@@ -110,7 +110,7 @@ class ImageStoreLayout:
         ]
 
     def recover(self) -> None:
-        """Discards what the previous agent has left unfinished, and what a power cut may have damaged."""
+        """Discards what the agent's last run has left unfinished, and what a power cut may have damaged."""
         self.discard(list_entries(self.staging))
         for folder in self.unsynced():
             if (

@@ -14,10 +14,11 @@ log = get_logger("agent")
 
 # Every Unix user may traverse the directory, since pods' volumes are in it. Only its owner may list it.
 DATA_DIR_MODE = 0o711
-# The agent's umask.
+# The umask that the agent sets for its own process.
 FILES_UMASK = 0o022
-# A file in the data directory of an agent that runs without root. Such an agent puts its pods in a separate
-# network namespace. The file has Orchestra's name for that network, so that a restarted agent joins it again.
+# A file in the data directory of an agent that runs without root. Such an agent puts its pods in a network
+# namespace that it can share with the user's other agents. The file has the id by which they find that
+# namespace, so that a restarted agent joins the same one again.
 NETWORK_FILE = "network"
 
 

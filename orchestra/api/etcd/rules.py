@@ -9,7 +9,7 @@ EVERYTHING is the right that only a cluster-admin has. Keys map to rights as fol
 - A key under /registry/ holds a Kubernetes object, and needs the right to that object. Reading a range there
   needs the right to list.
 - Any other key belongs to the resource `keys.orchestra.dev`. Its resource name is its first path segment:
-  `app/` for app/config, and `/app/` for /app/config. A key that has only one segment is its own name.
+  `app/` for app/config, and `/app/` for /app/config. For a key such as `flag` or /flag, it is the whole key.
 - The keys under /orchestra/ (`store_layout.PREFIX`) have the control plane's own data, such as credentials,
   and need cluster-admin. So does a range that spans several kinds of objects, or that includes both objects
   and other keys.
@@ -51,8 +51,8 @@ KEYS_RESOURCE: Final = "keys"
 OBJECT_PREFIX: Final = REGISTRY.encode()
 # The prefixes of Kubernetes objects and of the control plane's own keys.
 _RESERVED_PREFIXES: Final = (OBJECT_PREFIX, store_layout.PREFIX)
-# This bounds the work of checking a transaction. Each operation counts 1, and so does each right that is
-# needed. A transaction that reaches this count is not checked further, and needs cluster-admin.
+# This bounds the work of checking a transaction. If the number of its operations plus the number of rights
+# that they need reaches this limit, it is not checked further, and needs cluster-admin.
 _TXN_RIGHTS_MAX: Final = 2048
 # The verb for a range of keys, by the verb for a single key.
 _RANGE_VERBS: Final = {"get": "list", "delete": "deletecollection"}
@@ -94,7 +94,7 @@ def _is_within(prefix: bytes, end: bytes) -> bool:
 
 
 def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
-    """Returns the right to one object, or to a kind in one or all namespaces; None for any wider range.
+    """Returns the right to one object, or to a kind in one or all namespaces; None for any other keys.
 
     An object's key is /registry/PLURAL/NAMESPACE/NAME, or /registry/PLURAL/NAME if it is cluster-scoped.
     """
@@ -115,7 +115,7 @@ def _right_to_objects(verb: str, key: bytes, end: bytes) -> Attributes | None:
 
 
 def right_to_overwrite(verb: str, key: bytes, end: bytes = b"") -> Attributes:
-    """Like `right_to`, but a key under /registry/ always needs cluster-admin.
+    """Like `right_to`, but a key under /registry/ needs cluster-admin, as one under /orchestra/ does.
 
     This is for range deletions, and for the writes of transactions, locks and elections. Unlike a put or a
     delete of a single key, those would change a Kubernetes object without validation and admission.
@@ -221,6 +221,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "LeaseLeases": requires_orchestra_right("list", "leases"),
     },
     "etcdserverpb.Cluster": {
+        # The resource `members` stands for the control plane servers, which are the store's Raft members.
         "MemberList": requires_orchestra_right("list", "members"),
         **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _ADMIN_RULE),
     },
@@ -231,6 +232,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     "etcdserverpb.Auth": {
         **dict.fromkeys(auth_pb.DESCRIPTOR.services_by_name["Auth"].methods_by_name, _ADMIN_RULE),
+        # The handler itself checks the password in the request, which is a bearer token.
         "Authenticate": no_credentials,
     },
     "v3lockpb.Lock": {

@@ -51,7 +51,7 @@ class FailoverGuard:
         return self._guard.is_open
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
-        """Registers a callback for each change of `tls`."""
+        """Registers a callback that gets the new TLS settings whenever they change."""
         self._guard.on_renewal(renew)
 
     def protect(self, method: Method) -> Method:

@@ -74,7 +74,8 @@ class Insight:
 
     async def _copy_history(self) -> None:
         newest_sample_seconds = self.history.series.newest
-        # Request the last ten minutes (2 * STEP_SECONDS) again, because our copy of them may be incomplete.
+        # Request the ten minutes before our newest sample again, because our copy of them may be incomplete.
+        # STEP_SECONDS, five minutes, is the interval to which old samples are downsampled.
         request = pb.CopyRequest(since=max(0, newest_sample_seconds - 2 * STEP_SECONDS))
         try:
             async with aclosing(self._stream("CopyHistory", request, None)) as parts:
@@ -155,7 +156,7 @@ def _require_master() -> None:
     # the actor is the master and the user is Alice. In a master's own calls, the user is API_SERVER.
     actor = CALLER.get().actor
     user = CALLER.get().user
-    # A cluster without access control identifies every caller, even a master, as the user UNSECURED.
+    # With access control off, the actor is always the placeholder UNSECURED, even if a master calls.
     is_master = actor == UNSECURED or actor.name.startswith(MASTER_PREFIX)
     if not is_master or user.name != API_SERVER.name:
         raise Forbidden("only masters may call this")

@@ -52,7 +52,6 @@ def add_tokens(routes: Routes, objects: ObjectStore, gate: Gate) -> None:
             kind_api_version="authentication.k8s.io/v1",
         )
     )
-    # These are the paths of the discovery document and of the key set.
     for path in ISSUER_PATHS:
         routes.add_non_resource(path, tokens.issuer)
 
@@ -105,8 +104,8 @@ class _Tokens:
         if caller.user.node:
             # A node may request only a token that a projected volume of one of its own pods asks for.
             check_node_token(caller.user.node, bound, spec)
-        # Unlike in Kubernetes, a token that a node requests records the ID of the credential with which the
-        # node authenticated. Revoking that credential also invalidates the token.
+        # Unlike in Kubernetes, a token that a node requests records as its `holder` the ID of the credential
+        # with which the node authenticated. Revoking that credential also invalidates the token.
         node_credential_id = caller.credential if caller.user.node else ""
         # The claims of a token that is bound to a pod include the UID of that pod's Node.
         node = None
@@ -159,8 +158,8 @@ class _Tokens:
         """Answers with the discovery document or key set. A cluster without authentication has neither."""
         keys = self._gate.keys
         try:
-            # The cache follows the store, and copies new keys from it into `keys`. This waits until it has
-            # caught up, and raises NotSupported if authentication is off.
+            # `credential_cache` watches the store, and copies new signing keys into `keys`. This waits until
+            # it has caught up, and raises NotSupported if authentication is off.
             await self._gate.credential_cache.wait_ready()
         except NotSupported as error:
             raise NotFound(error.message) from None
@@ -173,8 +172,8 @@ class _Tokens:
                 if id_ in keys.unretired_authority_ids
             }
             return json_reply(key_set(valid), _CACHING, media_type="application/jwk-set+json")
-        # The issuer's host name (orchestra.cluster) is not in public DNS, so the key set's URL uses the
-        # request's Host header instead.
+        # The tokens' issuer URL has the host name orchestra.cluster, which is not in public DNS. So the key
+        # set's URL uses the request's Host header instead.
         url = f"https://{call.request.header('host')}{KEY_SET_PATH}"
         return json_reply(issuer_configuration(url), _CACHING)
 

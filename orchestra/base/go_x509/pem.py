@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.base.go_x509.certificate import Certificate, parse_certificate
 from orchestra.base.go_x509.der import Malformed
 
-# Both markers have a line of their own. A block with PEM headers (`Name: value` lines) is no certificate.
+# BEGIN and END must each start a line. As in Go, a block with PEM headers (`Name: value` lines) is skipped.
 _BLOCK: Final = re.compile(
     rb"^-----BEGIN CERTIFICATE-----[ \t]*\r?\n([A-Za-z0-9+/= \t\r\n]*+)"
     rb"^-----END CERTIFICATE-----[ \t]*(?:\r?\n|\Z)",
@@ -50,7 +50,7 @@ def read_bundle(bundle: bytes) -> list[Certificate]:
 def bundle_problem(bundle: bytes) -> str:
     """Returns why a caBundle has no certificate, or "" if it has one.
 
-    Only the start of a large bundle is parsed. If that has no certificate, the rest may, so the result is "".
+    Only the start of a large bundle is parsed. The rest is assumed to have a certificate, which gives "".
     """
     problem = ""
     size = 0

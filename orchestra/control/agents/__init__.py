@@ -11,11 +11,11 @@ everything else in this package. Start reading there. From the top layer down:
     hub, inbox            open sessions, and dispatch the messages that arrive in them
     restore_detection     detects that the cluster's database has been restored from a backup
     feeds/                decide which objects each agent is sent
-    health/               tracks heartbeats, to detect failed agents and masters that nodes cannot reach
+    health/               tracks heartbeats, to detect failed agents and broken links from nodes to masters
     requests/             logs, exec and queries of CPU and memory usage, on behalf of API clients
     sessions, session     the table of open sessions, and the state of one session
     delivery/             queues, merges and encodes updates
-    reports/              writes what agents report to the API
+    reports/              updates API objects, such as a pod's status, from the agents' reports
     nodes/                registers nodes, and allocates their pod CIDRs
     heartbeat_intervals   the intervals of a session's heartbeats and HTTP/2 pings, by cluster size
 """

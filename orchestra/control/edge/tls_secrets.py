@@ -1,7 +1,7 @@
 """Validates TLS Secrets, and converts them into certificates for Orchestra's built-in ingress proxy.
 
-The Ingress controller, the Gateway controller and the certificate issuer share one `TlsSecrets`, which caches
-the results.
+The controllers for Ingresses and Gateways, and the one that obtains certificates for them, share one
+`TlsSecrets`, which caches the results.
 """
 
 import base64
@@ -22,13 +22,15 @@ from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import Informer
 
-# The maximum size of tls.crt and of tls.key. Clients refuse a chain of more than about 100 KiB.
+# The maximum size of tls.crt and of tls.key. As DER, that is just below the 100 KiB that clients accept.
 PEM_BYTES_MAX: Final = 128 * 1024
 # The accepted sizes of an RSA key. As Linux distributions configure it, OpenSSL refuses fewer than 2048 bits.
 _RSA_BITS: Final = range(2048, 8193)
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 # The DER-encoded OIDs of RSA, elliptic curves and Ed25519. A PKCS #8 key names its algorithm near its start.
-_ALGORITHMS: Final = tuple(map(bytes.fromhex, ("06092a864886f70d010101", "06072a8648ce3d0201", "06032b6570")))
+_ALGORITHM_OIDS: Final = tuple(
+    map(bytes.fromhex, ("06092a864886f70d010101", "06072a8648ce3d0201", "06032b6570"))
+)
 _UNSUPPORTED_KEY_MESSAGE: Final = "tls.key is not a key of RSA, P-256, P-384, P-521 or Ed25519"
 _BLOCK: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----([A-Za-z0-9+/=\s]*)-----END \1-----")
 # What the library `cryptography` raises for a malformed certificate or key.
@@ -138,6 +140,7 @@ def _is_supported(block: bytes) -> bool:
 
     Loading a Diffie-Hellman key in order to find out would block the event loop for seconds.
     """
+    # `_pem_blocks` has joined the base64 text into one line.
     begin, body, _ = block.splitlines()
     if begin.startswith((b"-----BEGIN RSA P", b"-----BEGIN EC P")):
         return True
@@ -147,7 +150,7 @@ def _is_supported(block: bytes) -> bool:
         base64.b64decode(body[:32]),
         re.DOTALL,
     )
-    return start is not None and start[1].startswith(_ALGORITHMS)
+    return start is not None and start[1].startswith(_ALGORITHM_OIDS)
 
 
 def _check_strength(chain: Sequence[x509.Certificate]) -> None:

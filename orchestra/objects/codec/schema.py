@@ -126,7 +126,7 @@ class Field:
 
 
 class Schema:
-    """The fields of one message type: as protobuf has them, by number, and as JSON has them, by name."""
+    """The fields of one message type, indexed by protobuf field number and by JSON name."""
 
     __slots__ = ("by_name", "direct", "is_custom", "message_type", "name", "scalars")
 
@@ -205,7 +205,7 @@ def _field(descriptor: Any) -> Field:
         schema=schema_of(value_descriptor.message_type) if shape is Shape.OBJECT else None,
         enum=value_descriptor.enum_type,
         # Kubernetes' JSON normally includes an unset field only if it is required, or is a non-pointer struct
-        # in Go. The exceptions are marked with the option `always` (written) or `omitted` (not written).
+        # in Go. The option `always` includes any other field too, and `omitted` leaves such a field out.
         always_written=options.always or ((options.required or is_go_struct_value) and not options.omitted),
         required=options.required,
         inline=options.inline,

@@ -40,7 +40,10 @@ class Layout:
     keys: dict[str, Any] = field(default_factory=dict)
 
     def member(self, name: str) -> "Layout":
-        """Returns the layout of an object's member. For a list, any name gives the layout of its items."""
+        """Returns the layout of an object's member, or ANYTHING if the object does not allow that member.
+
+        For a list, any name gives the layout of its items.
+        """
         return self.fields.get(name) or self.items or ANYTHING
 
     def is_whole(self, value: Any) -> bool:
@@ -108,22 +111,22 @@ _fields: Final = RecursiveMemo[Schema, dict[str, Layout]](lambda schema: {}, _fi
 
 
 def _field_layout(message_field: Field) -> Layout:
-    # `single` is the layout of the field's value, or of one item if the field is a list or a map.
+    # `element` is the layout of the field's value, or of one item if the field is a list or a map.
     if message_field.schema is None:
-        single = _LEAVES.get(message_field.shape, STRING)
+        element = _LEAVES.get(message_field.shape, STRING)
     else:
-        single = Layout((dict,), "map", atomic=message_field.atomic, fields=_fields[message_field.schema])
+        element = Layout((dict,), "map", atomic=message_field.atomic, fields=_fields[message_field.schema])
     if message_field.is_map:
-        return Layout((dict,), "map", atomic=message_field.atomic, items=single)
+        return Layout((dict,), "map", atomic=message_field.atomic, items=element)
     if not message_field.is_list:
-        return single
+        return element
     # `map_keys` corresponds to x-kubernetes-list-map-keys, and `list_set` to x-kubernetes-list-type: set.
     keys = (
         {name: _key_default(message_field.schema.by_name[name]) for name in message_field.map_keys}
         if message_field.schema
         else {}
     )
-    return Layout((list,), "list", atomic=not (keys or message_field.list_set), items=single, keys=keys)
+    return Layout((list,), "list", atomic=not (keys or message_field.list_set), items=element, keys=keys)
 
 
 def _key_default(key: Field) -> str | int | None:

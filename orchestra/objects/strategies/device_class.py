@@ -9,7 +9,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
-# The texts for `explain` and OpenAPI, by message and field. The key "" describes the message itself.
+# The texts for `kubectl explain` and OpenAPI, by message and field. The key "" describes the message itself.
 DOCS = {
     "DeviceClass": {
         "": "A class of devices that claims can request.",

@@ -20,7 +20,7 @@ AGENT_JOINERS: Final = "system:bootstrappers:agents"
 MASTER_JOINERS: Final = "system:bootstrappers:masters"
 
 # An `Attributes` describes an action: its verb, API group, resource and so on. A "right" is the permission
-# for an action, written in the same way. The resource `members` stands for the masters.
+# for an action, written in the same way. The resource `members` stands for the masters (the Raft members).
 JOIN_AGENT: Final = Attributes("join", ORCHESTRA_API_GROUP, "agents")
 JOIN_MASTER: Final = Attributes("join", ORCHESTRA_API_GROUP, "members")
 # The right to open an agent's long-lived stream to a master. If the request's `Attributes.name` is set, it
@@ -93,8 +93,8 @@ def allows_node_or_join_token(
     """
     # The node's name, or "" if the user is not a node.
     node = user.node
-    # `[:3]` is the verb, the API group and the resource.
     if not node:
+        # `[:3]` is the verb, the API group and the resource.
         return (attributes[:3] == JOIN_AGENT[:3] and AGENT_JOINERS in user.groups) or (
             attributes[:3] == JOIN_MASTER[:3] and MASTER_JOINERS in user.groups
         )

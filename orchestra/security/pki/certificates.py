@@ -1,7 +1,7 @@
 """Issues and reads the X.509 certificates of the cluster's certificate authority (CA), masters and clients.
 
-A master is a control plane server. Certificates and private keys are PEM, except in `subject_of`. Public keys
-given as bytes are compressed P-256 points. A parameter named `signer` is the private key of the issuing CA.
+A master is a control plane server. Certificates and private keys are passed as PEM bytes, unless named `der`.
+Public keys given as bytes are compressed P-256 points. A `signer` is the private key of the issuing CA.
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
 machine out. Access ends by revocation instead: the cluster stores each client's public key in a record called
@@ -66,7 +66,7 @@ def reproducible_authority(key: bytes) -> bytes:
 
 
 def pinned_authority(pin: bytes) -> bytes:
-    """Returns a CA certificate for `pin`, the CA's public key in a join string. Raises: UsageError.
+    """Returns a CA certificate for the public key that a join string pins. Raises: UsageError.
 
     A join string is the line that `orchestra token create` prints, with which a machine joins the cluster.
     That machine knows only the CA's public key, but TLS needs a certificate as its trust root. So this
@@ -130,7 +130,7 @@ def issue_requested(
 
 
 def lookup_key(key: CertificatePublicKeyTypes) -> bytes:
-    """Returns a key as credentials store it: a P-256 key's compressed point, or any other key's hash."""
+    """Returns the bytes by which a key's credential is found: its compressed P-256 point, or else a hash."""
     if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
         return compressed_point(key)
     der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
@@ -159,6 +159,7 @@ def subject_of(der: bytes) -> CertificateSubject:
     ):
         raise BadRequest("the certificate cannot be read") from None
     if not names:
+        # Masters put a common name in every certificate that they issue.
         raise BadRequest("the certificate was not made by a master")
     return CertificateSubject(str(names[0].value), lookup_key(key), is_server)
 

@@ -72,9 +72,9 @@ class SortTarget(IntEnum):
 class SortOrder(IntEnum):
     """The direction in which a range is sorted.
 
-    ASCEND and DESCEND sort the whole range, and then apply the limit. NONE also sorts ascending, but copies a
-    quirk of etcd: if the Range has a limit and no min/max revision bounds, only the first `limit` + 1 keys
-    are read and sorted.
+    ASCEND and DESCEND sort the whole range by its `sort_target`, and then apply the limit. NONE is like
+    ASCEND, but copies a quirk of etcd: if the Range has a limit and no min/max revision bounds, only the
+    first `limit` + 1 keys are read and sorted.
     """
 
     NONE = 0

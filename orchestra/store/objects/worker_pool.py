@@ -1,9 +1,8 @@
 """A pool of worker tasks that a slow admission webhook cannot block.
 
-Controllers run their workers with `run_workers`, and so does the code that stores the status that nodes
-report. When a worker's write waits for a webhook, the pool starts a replacement, so that other work goes on.
-A "step" is one call of the workers' function, such as one reconcile. The replaced worker finishes its current
-step and then exits.
+Controllers and others run their workers with `run_workers`. Each worker calls the same function in a loop.
+One such call, for example one reconcile, is a "step". When a worker's write waits for a webhook, the pool
+starts a replacement, so that other work goes on. The replaced worker finishes its step and then exits.
 
 The context variable `AUTHOR` holds an `Author`: the user as whom the current task writes. The code that calls
 admission webhooks wraps each wait for one in `with author.waiting():`. Each worker uses a copy of the author

@@ -1,4 +1,7 @@
-"""Errors of a master's data directory and its disk. Each message names the file, and says what to do."""
+"""Errors of the data directory and the disk of a master (a control plane server).
+
+Code that raises one should name the file in the message, and say what the operator can do.
+"""
 
 from pathlib import Path
 

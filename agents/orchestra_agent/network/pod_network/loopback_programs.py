@@ -71,9 +71,9 @@ class LoopbackExemptions:
         }
         if exempt != self._exempt:
             self._exempt = exempt
-            # This replaces the previous exemptions, which were set under the same name. `layout` is the
-            # node's network configuration, and `family` returns None if pods have no IPv4 addresses. No
-            # hostPort applies to 127.0.0.0/8 then, so nothing needs an exemption.
+            # This replaces the previous exemptions. `rules` calls `provider` with the node's network
+            # configuration, whose `family(version=4)` is None if pods have no IPv4 addresses. No hostPort
+            # applies to 127.0.0.0/8 then, so nothing needs an exemption.
             self._rules.set_extra_frontends(
                 name="loopback", provider=lambda layout: exempt if layout.family(version=4) else {}
             )

@@ -7,7 +7,7 @@ A Service *sleeps* while its workload is scaled to zero. The proxy then holds it
 datagrams, asks the master (the control plane) to scale the workload up, and delivers them once a pod listens.
 The proxy also reports how long each Service has been idle.
 
-A port is represented by its `PortBalancer`, which spreads traffic over the endpoints. Its `route` has the
+Each port of a Service has a `PortBalancer`, which spreads traffic over the endpoints. Its `route` has the
 Service and the endpoints' addresses, and `used_at` is the event loop time of its last traffic, or 0. Its
 `gate` holds the TCP connections, whereas datagrams are queued here. A gate has three flags:
 
@@ -35,8 +35,8 @@ PORT_BYTES_MAX = 256 << 10
 _BYTES_MAX = 4 << 20
 # The memory that is counted for a held datagram in addition to its payload.
 OVERHEAD_BYTES: Final = 512
-# The first and the longest wait for an ICMP "port unreachable" after sending a datagram. Linux limits these
-# errors for each remote machine to a burst of six, and then one per second.
+# The first and the longest wait for an ICMP "port unreachable" after sending a datagram. The longest is over
+# a second, because after a burst of six, Linux sends only one such error per second to each remote machine.
 _REFUSAL_WAIT_MIN_S = 0.01
 _REFUSAL_WAIT_MAX_S = 1.1
 
@@ -57,7 +57,7 @@ class _Datagrams:
         self.queue: deque[_Datagram] = deque()
         # The sum of the sizes in `queue`.
         self.size = 0
-        # Set when the port's gate opens.
+        # Set when the port's gate is released, so that its `holds` is false.
         self.opened = asyncio.Event()
         self.task: asyncio.Task[None] | None = None
 
@@ -83,7 +83,7 @@ class SleepingPorts:
         """
         if port.gate is None:
             # The gate calls `opened` when it stops waiting for a new endpoint to listen.
-            # `waits_for_half_closed` keeps holding a client that has sent a FIN, and may still want a reply.
+            # With `waits_for_half_closed`, a client that has sent a FIN stays held, as it may want a reply.
             port.gate = ConnectionGate(
                 self.held_connections,
                 service="/".join(port.route.service),
@@ -102,7 +102,7 @@ class SleepingPorts:
             port.gate = None
 
     def hold_datagram(self, port: PortBalancer, size: int, send: Send) -> bool:
-        """Queues a datagram if it has to wait, and returns whether it has to. Over a limit, it is dropped."""
+        """Returns whether a datagram has to wait. If so, queues it, or drops it if a byte limit is hit."""
         held = self._datagrams.get(port)
         if held is None:
             if port.gate is None or not port.gate.holds:

@@ -1,8 +1,8 @@
 """The type of the configuration that the spawner passes to each child that it forks.
 
 The spawner is the process that starts a node's containers for the agent (the node's daemon, like the
-kubelet). A configuration has the keys of the agent's request, and additions that the spawner computes. A
-"command" is a further process in a running container, as for `exec`.
+kubelet). A configuration is a dictionary with the entries of the agent's request, and additions that the
+spawner computes. A "command" is a further process in a running container, as for `kubectl exec`.
 
 Import this module only under `TYPE_CHECKING`: the spawner must not load `typing`, because more memory makes
 each fork slower. The module `defaults` creates configurations, `forker` fills in the additions, and `child`
@@ -31,13 +31,13 @@ class SpawnerDecisions(TypedDict):
     # The files that the child writes to in order to join its cgroups. In a child that was forked in advance,
     # before its request arrived, this is a generator that blocks until the cgroups exist.
     cgroup_files: Iterable[str]
-    # For a command, the cgroup to join: in cgroup v2 that of the container's main process, which may have
-    # moved into a nested cgroup. "" stands for the cgroup that was created for the container.
+    # For a command, the cgroup to join. With cgroup v2, this is the current cgroup of the container's main
+    # process, which may have moved into a nested one. "" stands for the cgroup created for the container.
     cgroup: str
     # For a command, a descriptor of its container's cgroup namespace; -1 if there is none to join.
     cgroup_namespace_fd: int
-    # Whether the image and the volumes are mounted with nodev. This is the fallback for when no cgroup can
-    # restrict which devices the container opens.
+    # Whether the image and the volumes are mounted with nodev, so that device files in them cannot be opened.
+    # This is the fallback if the container has no cgroup that restricts its access to devices.
     no_devices_in_volumes: bool
     # The spawner's directory /proc/PID, through which the child reaches the spawner's mount namespace. The
     # child opens volumes with `mountPropagation: Bidirectional` there, so that mounts in them reach the pod's

@@ -29,8 +29,8 @@ def merge_groups(
     omitted.
     """
     groups = {name: dict(versions) for name, versions in local_groups.items()}
-    # `is_proxied` is true for an aggregated API, with one exception: while the extension server of the
-    # metrics API is unavailable, the master serves that API itself.
+    # `is_proxied` is true if the master forwards the API's requests to an extension server. It is false for
+    # the metrics API while that API's server is unavailable, because the master then serves it itself.
     for spec in (each.spec for each in services.values() if is_proxied(each)):
         if only_group in (None, spec.group):
             groups.setdefault(spec.group, {})[spec.version] = None

@@ -48,7 +48,7 @@ _INSTANCE_CHARS_MAX: Final = 128
 WEBHOOK_BUDGET_SECONDS: Final = 1.0
 # How long a refused agent waits before it registers again.
 REFUSED_RETRY_MS: Final = 1000
-# The same if another machine has the node's name. An administrator has to rename one, which takes a while.
+# The wait if another live agent has the node's name. It is longer, as an administrator has to rename one.
 DISPLACED_RETRY_MS: Final = 10_000
 
 
@@ -76,8 +76,8 @@ def refusal_reason(register: agent.Register, *, is_restricted: bool = False) -> 
 def drop_restricted_labels(register: agent.Register) -> dict[str, str]:
     """Removes the labels that a node may not give itself from a registration, and returns them.
 
-    These are orchestra.dev/proxy and all labels that Kubernetes forbids a kubelet to set. `refusal_reason`
-    refuses an agent for only some of them.
+    These are orchestra.dev/proxy and all labels that Kubernetes forbids a kubelet to set. Those for which
+    `refusal_reason` does not refuse the agent, such as node-role.kubernetes.io/worker, are thus ignored.
     """
     dropped = {key: value for key, value in register.labels.items() if is_restricted_node_label(key)}
     for key in dropped:
@@ -135,6 +135,7 @@ def update_node(node: core.Node, register: agent.Register) -> bool:
     if not changed:
         return False
     for key in stale:
+        # Only an administrator may remove a restricted label, and this write is made as the node.
         if not is_restricted_node_label(key):
             labels.pop(key, None)
     for key, value in wanted.items():
@@ -220,8 +221,8 @@ def update_report(node: core.Node, report: agent.NodeReport) -> bool:
 def data_directory_id(register: agent.Register) -> str:
     """Returns the id of the agent's data directory, joined with its machine's boot ID, or "" if one is unset.
 
-    Only one process can use a data directory at a time. So if a registering agent has the same id as a
-    connected one, that agent has restarted, and its new session may replace the old one.
+    Only one process can use a data directory at a time. So if a registering agent has the same id as an open
+    session, that session is from an earlier process or connection of the agent, and may be replaced.
     """
     # `register.home` is the id of the data directory.
     boot = register.node_info.bootID
@@ -233,9 +234,9 @@ def refused_message(
 ) -> agent.MasterMessage:
     """Logs a refusal, and returns the message that refuses the agent, with the time to wait before a retry.
 
-    Both flags are for a node name that another connected agent already uses. With `taken`, that agent may
-    have died unnoticed, so the refused agent keeps its pods, but starts no new ones. With `displaced` too,
-    the other agent is certainly alive, and the refused agent stops its pods.
+    `taken` means that another agent has an open session under the same node name. That agent may have died
+    unnoticed, so the refused agent keeps its pods, but starts no new ones. If `displaced` is set too, the
+    other agent is certainly alive, and the refused agent stops its pods.
     """
     log.info("agent refused", node=register.name, why=why)
     refused = agent.Refused(reason=why, taken=taken, displaced=displaced)

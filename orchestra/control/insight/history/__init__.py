@@ -5,8 +5,8 @@ the controllers. The history has two parts:
 
 - Samples of resource usage (`series.py`). On the leader, `sampler.py` collects them from the nodes.
 - Timestamped records of what has happened, called "marks" (`timeline.py`). On the leader, `marker.py` records
-  Events, rollouts, the loss and return of nodes, and changes of the leader. `changes.py` records which user
-  has written which object.
+  Events, rollouts, nodes that stop being Ready or become Ready again, and changes of the leader. `changes.py`
+  records which user has written which object.
 
 `queries.py` answers the dashboard's requests from both parts.
 """

@@ -7,8 +7,8 @@ reasons:
 1. The pod violates a required spread or anti-affinity rule where it is.
 2. The pod is spread better. Each of its spread and anti-affinity rules counts the matching pods in a node's
    topology domain. On the new node, at least one of these counts is lower, and none is higher.
-3. Those counts stay equal, and the new node has fewer "siblings" (pods of the same controller).
-4. The siblings are equal too, and the new node is clearly less loaded.
+3. The counts of reason 2 stay equal, and the new node has fewer "siblings" (pods of the same controller).
+4. The number of siblings is equal too, and the new node is clearly less loaded.
 
 Every move has to be a strict improvement of one of these kinds, so that pods do not move back and forth.
 
@@ -70,7 +70,7 @@ class Move:
     reason: str
 
     def has_helped(self, workload: Workload) -> bool:
-        """Whether the replacement is where the plan expected it."""
+        """Whether the targets now have more of the workload's ready pods than before the move."""
         targets = set(self.targets)
         return sum(pod.spec.nodeName in targets for pod in workload.ready) > self.pods_on_targets
 
@@ -104,7 +104,7 @@ def plan_moves(
     """
     view = ClusterView()
     selections = PolicySelections(policies)
-    # Pods by their controller's uid (`shape.owner`). They are kept serialized, in a fifth of the memory.
+    # Pods by their controller's uid (`shape.owner`). Serialized, a pod takes a fifth of the memory.
     owned: dict[str, list[bytes]] = {}
     for namespace in namespaces:
         view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
@@ -199,8 +199,8 @@ def _rule_counters(view: ClusterView, shape: PodShape) -> list[DomainCounter]:
         for is_required in (True, False)
         for _, _, counter in spread_counters(view, shape, is_required=is_required)
     ]
-    # `terms` has the pod's affinity terms, and its anti-affinity terms with a negative weight. A term's
-    # `scope` says which pods it matches, and `key` is its topologyKey.
+    # `terms` has the pod's affinity terms (positive `weight`) and anti-affinity terms (negative `weight`). A
+    # term's `scope` says which pods it matches, and `key` is its topologyKey.
     found += [
         view.topology.counter(PodQuery((term.scope,)), term.key)
         for term in shape.rules.terms
@@ -234,8 +234,8 @@ def _is_better(new: _Crowding, old: _Crowding) -> bool:
 
 
 def _best_move(cycle: SchedulingCycle, owner: "ScalableObject", pods: Sequence[core.Pod]) -> Move | None:
-    # The youngest pod stands in for the replacement, which does not exist yet. Pods whose shape differs from
-    # it, for example after an in-place resize, are not moved.
+    # The replacement does not exist yet, so it is assumed to have the shape of the youngest pod. Pods with
+    # another shape, for example after an in-place resize, are not moved.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
     view = cycle.view
     shape = _placed_shape(cycle.view, by_age[-1])

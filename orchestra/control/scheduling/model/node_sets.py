@@ -1,8 +1,8 @@
 """Sets of nodes as bitmasks, which the scheduler's filters and scores work with.
 
-Each node has a small number, which `NumberedNodes` in `nodes.py` assigns. A NodeSet is an integer in which
-the bits with the numbers of its nodes are set. Python intersects two sets of 5,000 nodes in a tenth of a
-microsecond, so a scheduling decision can consider all nodes without iterating over them.
+Each node has a small, unique number. A NodeSet is an integer in which bit N is set if the node with number N
+is in the set. Python intersects two sets of 5,000 nodes in a tenth of a microsecond, so a scheduling decision
+can consider all nodes without iterating over them.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -89,6 +89,6 @@ class ChangeLog:
             del self._numbers[:CHANGES_KEPT]
 
     def changed_since(self, position: int) -> set[int] | None:
-        """Returns the nodes that have changed since a position, or None if that is too far back."""
+        """Returns the numbers of the nodes changed since a position, or None if that is too far back."""
         start = len(self._numbers) - (self.position - position)
         return None if start < 0 else set(self._numbers[start:])

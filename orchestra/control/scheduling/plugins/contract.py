@@ -37,7 +37,10 @@ class NodeFilter(Protocol):
 
 
 class CapacityFilter(Protocol):
-    """Rejects nodes whose pods leave no room. Of the shape, it may read only the requests and host ports."""
+    """Rejects nodes whose pods leave no room.
+
+    Of the shape, it may read only the requests and host ports. Pods that agree in those share cached results.
+    """
 
     def rejection_reasons(self, shape: PodShape, node: NodeView) -> list[str]:
         """Returns a reason for everything that the node lacks, such as `Insufficient cpu`."""
@@ -83,8 +86,8 @@ class Candidates(NamedTuple):
     view: ClusterView
     shape: PodShape
     nodes: NodeSet
-    # `find_node(nodes, start)` returns one of `nodes` that has room, or None. `start` only breaks ties: the
-    # search goes down from bit `start - 1` of the bitmask, and wraps around.
+    # `find_node(nodes, start)` returns the first of `nodes` that has room, or None. It tries the bits from
+    # `start - 1` downward, and wraps around: for 5 nodes and `start=2`, the order is 1, 0, 4, 3, 2.
     find_node: Callable[[NodeSet, int], NodeView | None]
 
     def value_range(self, by_value: NodesByValue) -> tuple[int, int]:

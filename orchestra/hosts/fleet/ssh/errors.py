@@ -10,8 +10,8 @@ from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 
 _LINE_LENGTH_MAX = 300
 # Each entry is a pattern for a line of ssh's output, and the template of the message. The first entry that
-# matches is used. {host} is the host, {login} ssh's arguments to reach it, {forget} the command that removes
-# its key from known_hosts, and {line} the matching line.
+# matches is used. {host} is the InventoryHost, and {line} the matching line. {login} has ssh's arguments,
+# such as `-p 2222 me@host`. {forget} is the command that removes the host's key from known_hosts.
 _SSH_MESSAGES = (
     (
         "IDENTIFICATION HAS CHANGED",

@@ -123,16 +123,16 @@ class WriteReview:
         attributes.set_object = partial(WriteReview._set_object, review)
         attributes.check_preconditions = partial(WriteReview._check_preconditions, review)
 
-    async def mutate(self, built_in: Callable[[], Awaitable[None]]) -> None:
-        """Lets the reviewers change the request's object. `built_in` runs the mutating plugins again."""
+    async def mutate(self, run_plugins: Callable[[], Awaitable[None]]) -> None:
+        """Lets the reviewers change the object. `run_plugins` runs the built-in mutating plugins."""
         request = self._request
 
         async def rerun_plugins() -> None:
-            await built_in()
+            await run_plugins()
             self._expose_object(request.packed_managed_fields)
 
         self._expose_object(request.packed_managed_fields)
-        with _marking_errors():
+        with _marking_review_errors():
             for each in self._reviewers:
                 await each.mutate(self._attributes, rerun_plugins)
 
@@ -142,7 +142,7 @@ class WriteReview:
         self._attributes.name = self._request.name
         if self._request.kind is NAMESPACE:
             self._attributes.namespace = self._request.name
-        with _marking_errors():
+        with _marking_review_errors():
             for each in self._reviewers:
                 await each.validate(self._attributes)
 
@@ -176,7 +176,7 @@ class WriteReview:
         if request.operation is not CREATE and metadata.name != before.name:
             raise BadRequest("it changes the object's name")
         if self._attributes.subresource_type is _SCALE:
-            # `current_replicas=None` accepts any current replica count.
+            # With a number as `current_replicas`, this would fail unless the object has that many replicas.
             request.obj = scaling.with_scale(
                 request.obj, obj, current_replicas=None, version=request.write_options.view
             )
@@ -197,7 +197,7 @@ class WriteReview:
         self._expose_object(request.packed_managed_fields)
 
     async def _check_preconditions(self) -> None:
-        """Checks the new preconditions before a webhook is called. Raises: PreconditionsOutdated."""
+        """Checks the preconditions before a webhook is called, each once. Raises: PreconditionsOutdated."""
         preconditions = self._request.preconditions
         unchecked = [each for key in preconditions.keys() - self._checked for each in preconditions[key]]
         # `store.holds` evaluates the comparisons now, without writing.
@@ -240,14 +240,15 @@ class ReviewDispatcher:
         kind = request.kind
         snapshot = self.configurations.current
         if kind in CONFIGURATION_KINDS:
+            # Reviewers never see writes of their own configurations, so a broken one can always be removed.
             if not request.subresource:
                 # `reservations` holds the transaction's extra operations. STAMP_WRITE is a Put of STAMP_KEY.
                 request.reservations += STAMP_WRITE
             return None
         # These comparisons fail if STAMP_KEY has been written since the configurations were cached.
         request.preconditions[STAMP_KEY] = snapshot.comparisons
-        # `is_reviewed` is set if webhooks and policies must not run for this write. For example, they have
-        # already seen an eviction as an Eviction object, so they do not see the deletion of the pod.
+        # `is_reviewed` is set if reviewers must skip this write. For example, they review the Eviction object
+        # of an eviction, and then skip the resulting deletion of the pod.
         if snapshot.is_empty or request.is_reviewed:
             return None
         author = self._author()
@@ -308,7 +309,9 @@ class ReviewDispatcher:
         The operation is CONNECT if `obj` is a dictionary with the connection's options. Otherwise it is the
         CREATE of the message `obj`, whose type is `subresource_type`.
 
-        trusts_cache: whether to skip refreshing the configurations if no cached rule matches the request.
+        The configurations are first read again from the store. With `trusts_cache`, that is done only if a
+        cached rule matches the request.
+
         Raises: ApiError.
         """
         if trusts_cache and self.configurations.current.is_empty:
@@ -331,7 +334,7 @@ class ReviewDispatcher:
         attributes.set_object = partial(setattr, attributes, "obj")
         _set_options(attributes, write_options, dry_run, None)
         matching = [each for each in self._reviewers if each.wants(attributes)]
-        with _marking_errors():
+        with _marking_review_errors():
             for each in matching:
                 # No built-in plugin sees these objects, so there is nothing to rerun.
                 await each.mutate(attributes, partial(asyncio.sleep, 0))
@@ -378,7 +381,7 @@ class ReviewDispatcher:
 def _set_options(
     attributes: Attributes, write_options: WriteOptions, dry_run: bool, options: "meta.DeleteOptions | None"
 ) -> None:
-    """Copies a request's options into its attributes. `options` is None except for a delete.
+    """Copies a request's options into its attributes. `options` are the DeleteOptions of a delete.
 
     `write_options.parameters` has the query parameters fieldManager and fieldValidation, and
     `write_options.warn` sends a warning to the client. `served_json` converts a protobuf message to JSON.
@@ -394,7 +397,7 @@ def _set_options(
 
 
 @contextmanager
-def _marking_errors() -> Iterator[None]:
+def _marking_review_errors() -> Iterator[None]:
     """Marks the API errors raised in the block as coming from a webhook or a policy.
 
     Callers can then tell such a refusal, after which nothing was written, from an error of the store.

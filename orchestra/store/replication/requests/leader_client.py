@@ -15,7 +15,7 @@ from orchestra.store.raft.errors import NotLeader
 from orchestra.store.replication.membership import REFUSALS, MemberNotFound, NotALearner
 from orchestra.store.replication.network.messages import LeaderRequest, PeerMessage
 
-# After a NotLeader refusal, a request is resent this many times sooner than after no answer.
+# The wait before a resend after a NotLeader refusal is `resend_seconds` divided by this number.
 _NOT_LEADER_RESEND_DIVISOR = 5
 
 
@@ -38,8 +38,8 @@ class LeaderClient:
     ) -> None:
         """Creates the client.
 
-        `own_id` is this member's id. While this member leads, requests are served locally: `renew` renews a
-        lease, and `answer` answers all other requests.
+        `own_id` is this member's id. Request ids count up from `first_request_id`, a random number. While
+        this member leads, requests are served locally: `renew` renews a lease, and `answer` answers the rest.
         """
         self._own_id = own_id
         self._next_id = first_request_id
@@ -50,8 +50,8 @@ class LeaderClient:
         self._resend_seconds = resend_seconds
         # The id of the leader, or 0 if there is none.
         self._leader = 0
-        # By request id: the future for the next answer, and the argument `ignored` of `_wait`. The future
-        # gets None if the request has to be sent again at once.
+        # By request id: the future for the next answer, and the class name of a refusal to skip, or "". The
+        # future gets None if the request has to be sent again at once.
         self._waiting: dict[int, tuple[asyncio.Future[pb.Answer | None], str]] = {}
         # Why this client fails all requests; None while it works.
         self._closed_reason: str | None = None
@@ -63,8 +63,7 @@ class LeaderClient:
             try:
                 return await self._renew(lease)
             except (NotLeader, NotProposed):
-                # This member no longer leads, or the renewal never reached the Raft log. It has not taken
-                # effect, so it is safe to send it as an ordinary request.
+                # This member may have lost its leadership. Both errors are safe to retry, which `ask` does.
                 pass
         answer = await self.ask(pb.Ask(keep_alive=lease))
         return answer.number  # The lease's remaining seconds.
