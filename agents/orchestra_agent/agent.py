@@ -87,7 +87,9 @@ class Agent:
         linger_s = settings.linger_seconds
         if linger_s is None:
             linger_s = _LINGER_SECONDS if settings.stop_pods_on_exit else -1.0
-        runtime = await LocalRuntime.open(settings.data_dir, settings.runtime, linger_s)
+        # A container must not read the logs of other pods.
+        hidden = [] if settings.node_log_dir is None else [settings.node_log_dir / "pods"]
+        runtime = await LocalRuntime.open(settings.data_dir, settings.runtime, linger_s, hidden)
         stop_containers = False
         network = None
         try:

@@ -87,6 +87,21 @@ async def test_data_of_agents_and_masters_is_hidden_from_containers(tmp_path: Pa
         shutil.rmtree(cluster)
 
 
+async def test_pod_logs_outside_var_log_are_hidden_from_containers(tmp_path: Path) -> None:
+    logs = Path(tempfile.mkdtemp(prefix="logs-", dir="/var/tmp"))
+    try:
+        (logs / "pods" / "other").mkdir(parents=True)
+        runtime = await LocalRuntime.open(tmp_path, "namespaces", hidden=[logs / "pods"])
+        await runtime.recover()
+        machine = Machine(runtime, tmp_path)
+        await machine.pod("p")
+        await machine.start("p", ["sh", "-c", f"cd {logs} && find . -mindepth 1"])
+        assert ((await machine.exit()).code, machine.said("p")) == (0, "./pods")
+        await machine.close()
+    finally:
+        shutil.rmtree(logs)
+
+
 async def test_a_localhost_seccomp_profile_is_applied(machine: Machine) -> None:
     await machine.pod("p")
     folder = machine.directory / "seccomp"

@@ -14,7 +14,7 @@ import subprocess
 import sys
 import time
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import orchestra
@@ -200,11 +200,14 @@ def _hidden_directories(directory: Path) -> list[str]:
     return [str(path) for path in candidates if os.path.isdir(path) and path != directory]
 
 
-def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[int, socket.socket]:
+def start_spawner(
+    files: SpawnerFiles, runtime: str, linger_s: float, hidden: Sequence[Path] = ()
+) -> tuple[int, socket.socket]:
     """Starts a spawner. Returns its pid (0 if it is not this process's child) and a connection to it.
 
     `runtime` is `namespaces`, `host` for plain processes, or `auto`. The spawner stops its containers after
-    `linger_s` without an agent, or never if that is negative. Raises: RuntimeFailure.
+    `linger_s` without an agent, or never if that is negative. `hidden` are directories that containers must
+    not see, in addition to those that are always hidden. Raises: RuntimeFailure.
     """
     with contextlib.suppress(FileNotFoundError):
         files.socket_path.unlink()
@@ -226,6 +229,12 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
     # empty /tmp. The spawner keeps Orchestra's code and its Python visible to it even if they are below /tmp.
     code_directories = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
     arguments += [str(directory), *code_directories, *_hidden_directories(directory)]
+    # The data directory is hidden as a whole.
+    arguments += [
+        str(path)
+        for path in map(Path.resolve, hidden)
+        if path.is_dir() and not path.is_relative_to(directory)
+    ]
     try:
         with (files.directory / "spawner.log").open("ab") as output:
             process = subprocess.Popen(

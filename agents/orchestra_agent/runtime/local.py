@@ -112,12 +112,15 @@ class LocalRuntime:
         self._root_fds: list[int] = []
 
     @classmethod
-    async def open(cls, data_dir: Path, runtime: str = "auto", linger_s: float = -1.0) -> LocalRuntime:
+    async def open(
+        cls, data_dir: Path, runtime: str = "auto", linger_s: float = -1.0, hidden: Sequence[Path] = ()
+    ) -> LocalRuntime:
         """Connects to the spawner of this data directory, and upgrades it if its version differs.
 
         If no spawner runs, kills the processes that a dead one has left, and starts a new one. `runtime` is
         `namespaces`, `host` for plain processes, or `auto`. A spawner without an agent keeps its containers
-        for `linger_s`, or indefinitely if that is negative.
+        for `linger_s`, or indefinitely if that is negative. A new spawner hides the directories `hidden` from
+        containers that run on the node's file system.
 
         Raises: RuntimeFailure when the machine does not allow the requested runtime.
         """
@@ -136,7 +139,9 @@ class LocalRuntime:
         cleared = await asyncio.to_thread(clear_leftovers, data_dir)
         if cleared:
             log.warning("killed processes that a dead spawner left", processes=cleared)
-        child, connection = await asyncio.to_thread(start_spawner, SpawnerFiles(data_dir), runtime, linger_s)
+        child, connection = await asyncio.to_thread(
+            start_spawner, SpawnerFiles(data_dir), runtime, linger_s, hidden
+        )
         return cls(SpawnerClient(SpawnerConnection(connection), child))
 
     @classmethod

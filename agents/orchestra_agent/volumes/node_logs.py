@@ -33,8 +33,8 @@ def prepare(node_logs: Path) -> None:
     """Creates the subfolders of the log folder.
 
     Call it before the container runtime starts. Orchestra can run a container on the host's files instead of
-    an image. The runtime hides /var/log/pods from such a container, which could otherwise read other pods'
-    logs. It can hide only a folder that already exists when the runtime starts.
+    an image. The runtime hides the subfolder `pods` from such a container, which could otherwise read other
+    pods' logs. It can hide only a folder that already exists when the runtime starts.
     """
     try:
         (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
