@@ -7,7 +7,7 @@ the replica, and the *task* in progress, such as a move. `plans.copies.planner` 
 deletes pods, or has agents run copy commands.
 
 A *job* here is a task, or the periodic replication to the replica, and never a Kubernetes Job. A `RunJob`
-step runs a job's copy commands. Its `job` is the key under which the consecutive failures (`JobFailures`) are
+step runs a job's copy commands. Its `job` is the key under which the failures (`ConsecutiveFailures`) are
 counted. Each task has its own key, and the replication has the key `replicas.JOB`.
 
 For a replicated volume, the controller also maintains two *status annotations*: how current the replica is,
