@@ -60,7 +60,8 @@ def check_visible(path: Path, spawner_root: str) -> None:
     Containers are started by a helper process, the spawner. Under a rootless agent, they inherit the mounts
     of the spawner's mount namespace. Unless the machine's mounts propagate into that namespace, it lacks a
     disk that was mounted after its creation. Data meant for that disk would then land on the parent file
-    system. If the agent is root on the machine, containers get its own mounts, and there is nothing to check.
+    system. If the agent is root on the machine, containers get the agent's own mounts, and there is nothing
+    to check.
 
     `spawner_root` is the path at which the agent sees the "/" of that namespace, such as /proc/self/fd/7. It
     is "" if the spawner has no mount namespace of its own.
