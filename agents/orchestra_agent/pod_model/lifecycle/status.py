@@ -11,7 +11,7 @@ Its `sandbox_error` is why the sandbox cannot be created yet, or "".
 
 `Phase` is the state of one container, not the pod's phase. WAITING waits for the sandbox or for earlier
 containers, STARTING pulls the image and creates the process, BACKOFF waits for another start, and DONE is not
-restarted. The other values do not occur here. A container `is_active` while it starts, runs or stops.
+restarted. This module names no other value. A container `is_active` while it starts, runs or stops.
 
 A run is one start of a container. These attributes of a `ContainerState` are used here:
 - `plan` holds the settings from the container's manifest.
