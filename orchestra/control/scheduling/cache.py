@@ -45,9 +45,9 @@ class SchedulerCache:
         self.cycle = SchedulingCycle(self.view, seed=clock.monotonic_ns() & 0xFFFFFFFF)
         # The pending pods, including the unschedulable ones.
         self.queue = SchedulingQueue()
-        # Each pod that fits no node is retried in one of two ways. If volumes, NetworkPolicies or preemption
-        # matter to it, `queue.retry_unschedulable` retries it after every change that might help. The other
-        # pods are grouped here by shape, and `retry_after_changes` checks whether a group fits now.
+        # Groups the pods that fit no node by shape, and `retry_after_changes` checks whether a group fits
+        # now. That check ignores volumes, NetworkPolicies and preemption. If those matter to a pod,
+        # `queue.retry_unschedulable` also retries it after every change that might help.
         self.unschedulable = UnschedulablePods(self.cycle, clock.monotonic_ns)
         # The uid of each pod, by its key.
         self.uids: dict[str, str] = {}

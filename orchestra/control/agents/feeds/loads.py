@@ -66,7 +66,7 @@ class LoadFeed:
             task.cancel()
 
     def record_report(self, node: str, report: agent.LoadReport) -> None:
-        """Handles a LoadReport from an agent. Those of 0.4.0 send none, so `_poll` builds their reports."""
+        """Handles a LoadReport. Agents of 0.4.0 send none, so `_poll` builds their reports."""
         self._resampler.record_report(node, report)
 
     def _changed(self, node: str) -> None:
