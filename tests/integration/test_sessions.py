@@ -10,6 +10,7 @@ import pytest
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.metadata import OPEN_STREAM_ID
+from orchestra.api.requests import pod_streams
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents import hub, sessions
@@ -702,6 +703,26 @@ async def test_a_log_is_relayed_from_the_agent(master: Master) -> None:
     assert pieces == [b"one\n", b"x" * 1_000_000]
     assert (wanted.uid, wanted.options.container, wanted.options.tail_lines) == (pod.metadata.uid, "main", 5)
     assert len(master.server.hub.relays) == 0
+
+
+async def test_a_log_waits_for_a_ready_nodes_agent_to_reach_a_new_leader(
+    master: Master, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Kubernetes' clients do not retry, so this reads the log as the REST API does."""
+    monkeypatch.setattr(pod_streams, "_RECONNECT_SECONDS", DEADLINE_SECONDS)
+    node = core.Node(metadata=meta.ObjectMeta(name="n1"))
+    node.status.conditions.add(type="Ready", status="True")
+    await master.client.create(node)
+    await master.client.create(pod_on("n1", "web"))
+    await until(lambda: master.server.hub.is_awaiting_new_leader("n1"))
+    log = master.server.pod_streams.log(api.LogRequest(namespace="default", pod="web"))
+    async with contextlib.aclosing(log), agent_of(master.address) as one:
+        reading = asyncio.create_task(anext(log))
+        await joined(master, one)
+        assert not reading.done()
+        await one.until(lambda: any(each.HasField("open_log") for each in one.received))
+        reading.cancel()
+        await asyncio.wait([reading])
 
 
 async def test_a_log_that_cannot_be_read_says_why(master: Master) -> None:

@@ -17,6 +17,7 @@ An `Unavailable` error with `not_done` set tells the caller that the request had
 retried. For example, this module sets it if a Ready node's agent has yet to connect to a new leader.
 """
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from typing import TYPE_CHECKING, Final
@@ -40,6 +41,10 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 PORT_MAX: Final = 65535
+# After a change of leader, a user's request waits this long for the node's agent to connect, and checks for
+# that at this interval.
+_RECONNECT_SECONDS = 5.0
+_RECONNECT_POLL_SECONDS: Final = 0.02
 _READ_LOG_METHOD: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
 _OPEN_STREAM_METHOD: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
 # The pod subresource that authorizes each type of StreamRequest.
@@ -87,6 +92,7 @@ class PodStreams:
         options.CopyFrom(request.options)
         options.container = choose_container(pod, options.container)
         _validate_log_options(options)
+        await _wait_for_agent(hub, pod.spec.nodeName)
         if (session := hub.session(pod.spec.nodeName)) is not None:
             # Log timestamps come from the node's clock. This converts `options.since_time` to it, in place.
             session.clock.translate_to_send(options)
@@ -123,18 +129,23 @@ class PodStreams:
                 node = parse_target(request.node_log.node).name
                 uid = ""
                 description = f'logs of node "{node}"'
+                await _wait_for_agent(hub, node)
                 session = session_of_node(hub, node)
                 if not session.serves_node_logs:
                     raise BadRequest(f'the agent of node "{node}" is too old to serve its logs: upgrade it')
             elif node:
                 uid = ""
                 description = f'port {_validated_port(request)} of node "{node}"'
+                if not for_master:
+                    await _wait_for_agent(hub, node)
                 session = session_of_node(hub, node)
             else:
                 pod = await find_pod(self._objects, request.namespace, request.pod)
                 uid = pod.metadata.uid
                 description = complete_stream_request(request, pod)
                 node = pod.spec.nodeName
+                if not for_master:
+                    await _wait_for_agent(hub, node)
                 session = session_of_pod(hub, pod)
                 # Inside `using_pod`, the pod's workload is not scaled to zero. A master's own tunnel stays
                 # open even when idle, so it must not count as use. The master instead opens a `use` stream
@@ -186,6 +197,18 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     return Attributes(
         "create", resource="pods", namespace=request.namespace, name=pod, subresource=subresource
     )
+
+
+async def _wait_for_agent(hub: "AgentHub", node: str) -> None:
+    """Waits briefly if a Ready node's agent has yet to connect to this master, which has just begun to lead.
+
+    Orchestra's client and a master's own tunnels would retry the request, but Kubernetes' clients do not.
+    """
+    # This polls, because the wait also ends if the node stops being Ready or this master stops leading.
+    for _ in range(round(_RECONNECT_SECONDS / _RECONNECT_POLL_SECONDS)):
+        if hub.session(node) is not None or hub.is_stopping or not hub.is_awaiting_new_leader(node):
+            return
+        await asyncio.sleep(_RECONNECT_POLL_SECONDS)
 
 
 def session_of_node(hub: "AgentHub", node: str) -> "AgentSession":

@@ -237,6 +237,11 @@ class AgentHub:
         return max(len(self._nodes), self._registration_queue.length)
 
     @property
+    def is_stopping(self) -> bool:
+        """Whether this master is giving up the lead, so that no agent can connect to this hub any more."""
+        return self._stopping
+
+    @property
     def heartbeat_ms(self) -> int:
         """How often agents report their nodes' usage."""
         return self._welcomes.pace().heartbeat_ms
