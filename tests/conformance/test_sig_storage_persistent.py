@@ -73,6 +73,8 @@ async def test_retained_data_goes_to_another_claim(place: Place, tmp_path: Path)
     own = storage_class(
         place.namespace, reclaimPolicy="Retain", parameters={"folder": str(tmp_path / "disk")}
     )
+    # Otherwise the pod is not scheduled once the nodes have reported that the missing folder has no space.
+    own["metadata"]["annotations"] = {"orchestra.dev/space": "unchecked"}
     await place.create(own, claim(storageClassName=place.namespace), user("writer", "echo kept > file"))
     await _event(place, "FailedMount", f"this node has no folder {tmp_path}/disk")
     (tmp_path / "disk").mkdir()
