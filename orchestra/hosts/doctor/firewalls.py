@@ -42,7 +42,10 @@ class FirewallChain(NamedTuple):
 
 
 def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[FirewallChain, ...]:
-    """Finds the dropping chains in the unindented lines of `nft -s list ruleset` and `iptables-save`."""
+    """Finds the dropping chains in the output of `nft -s list ruleset` and `iptables-save`.
+
+    The caller has stripped each line's leading whitespace.
+    """
     found = []
     for table in re.split(r"(?m)^table ", "\n".join(nft)):
         name = table.partition(" {")[0]

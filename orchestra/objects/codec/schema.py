@@ -205,7 +205,7 @@ def _field(descriptor: Any) -> Field:
         schema=schema_of(value_descriptor.message_type) if shape is Shape.OBJECT else None,
         enum=value_descriptor.enum_type,
         # Kubernetes' JSON normally includes an unset field only if it is required, or is a non-pointer struct
-        # in Go. The option `always` includes any other field too, and `omitted` leaves such a field out.
+        # in Go. Two field options override that: `always` includes the field, and `omitted` leaves it out.
         always_written=options.always or ((options.required or is_go_struct_value) and not options.omitted),
         required=options.required,
         inline=options.inline,

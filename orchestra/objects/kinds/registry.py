@@ -111,6 +111,7 @@ class Registry:
         group = definition.kind.group
         name_owners = self._by_plural.get((group, kind.plural)), self._by_kind.get((group, kind.kind))
         if any(owner not in (None, kind) for owner in name_owners):
+            # `kind.resource` is a name such as `deployments.apps`, not a `Resource`.
             raise AlreadyExists(
                 f'{kind.resource} cannot be added: its names are taken in the group "{group}"'
             )

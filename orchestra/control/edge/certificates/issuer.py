@@ -81,6 +81,7 @@ class CertificateIssuer:
         resolve: HostResolver,
     ) -> None:
         self._edge = edge
+        # Reads and writes API objects. It also has the key-value store, the clock and the random generator.
         self._objects = edge.context.objects
         self._requesters = requesters
         self._tasks = tasks
