@@ -121,6 +121,8 @@ class PodWorker(Actor[Message]):
         self._unsubscribe: Callable[[], None] = lambda: None
         self._images = PodImages(self.uid, self.state, context, self._send_soon)
         self._tasks: set[asyncio.Task[None]] = set()
+        # Those of `_tasks` that delete the writable layer of a container's run.
+        self._layer_deletions: set[asyncio.Task[None]] = set()
         self._timers = Timers(self._send_soon)
         self.resizer = PodResizer(self.state, pod, context, self.tell, self._spawn, self._on_resized)
         # The pod with the resources that the node has allocated, which during a resize differ from its spec.
@@ -273,8 +275,9 @@ class PodWorker(Actor[Message]):
         if isinstance(message, events.Exited):
             # The runtime remembers an exit until a checkpoint acknowledges it, as the next one now will.
             self._checkpoints.add_exit(self._runner.name(message.container, message.run))
-            # Deletes the writable file system layer of the run.
-            self._spawn(self._runner.delete_layer(message))
+            deletion = self._spawn(self._runner.delete_layer(message))
+            self._layer_deletions.add(deletion)
+            deletion.add_done_callback(self._layer_deletions.discard)
             message = self._runner.with_termination_message(message)
         elif isinstance(message, events.PodDeleted):
             # A new pod that needs this pod's hostPorts then waits for them instead of failing.
@@ -477,6 +480,9 @@ class PodWorker(Actor[Message]):
         """Removes a deleted pod's files and checkpoint, sends its last status, and ends the worker."""
         self._finished = True
         self._tokens.remove()
+        # The layers are in the pod's directory. Two threads that remove one tree may each leave a part of it.
+        if self._layer_deletions:
+            await asyncio.wait(self._layer_deletions)
         await asyncio.to_thread(self._directory.remove)
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))
