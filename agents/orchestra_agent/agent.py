@@ -8,7 +8,7 @@ the controllers) through one gRPC stream, its session.
 
 The components in `parts` include:
 
-    supervisor       runs the background tasks, and restarts those that crash
+    supervisor       runs the background tasks, and restarts a task that crashes
     registry         holds a worker for each pod, which runs that pod; `context` is what the workers share
     updates          starts and stops pods when the master sends changes of them
     reporter         reports Events and the statuses of pods and the node; `status` builds the node's status

@@ -1,9 +1,9 @@
 """Keeps Services available during a grace period after the cluster's store was restored from a backup.
 
 A restored store lists pods that ended long ago, and lacks the pods that serve now. Applying it at once would
-interrupt every Service. So the node keeps a Service's "old" EndpointSlices, those that it had before the
-restore, until the master (the control plane) sends a ready endpoint for it. The pods behind the old slices
-keep running. The node agent's `updates.py`, which applies the master's messages, calls this module.
+interrupt every Service. So the node keeps a Service's EndpointSlices from before the restore (the "old"
+slices) until the master (the control plane) sends a ready endpoint for that Service. The pods behind the old
+slices keep running. The node agent's `updates.py`, which applies the master's messages, calls this module.
 
 The "catalog" (`ServiceCatalog`) is the node's cache of Services and EndpointSlices. A `ServiceKey` is a
 (namespace, name) pair. Despite its name, this file also uses it to identify EndpointSlices.
@@ -131,8 +131,8 @@ class RestoreGracePeriod:
         # A pod that is "fenced" must never run on two nodes at once. StatefulSet pods are fenced by default.
         must_be_unique = is_fenced(pod) or bool(claim_names(pod))
         used_volumes = self._volumes.used_by(uid)
-        # Both have names of PersistentVolumes: `used_volumes` those that the pod may have open, and
-        # `last_known` those whose data is on this node's disk, or was until recently.
+        # `used_volumes` names the PersistentVolumes that the pod may have open. `last_known` names the
+        # PersistentVolumes whose data is on this node's disk, or was until recently.
         has_local_data = not used_volumes.isdisjoint(self._volumes.last_known)
         # A pod that must be unique has to stop, because the master may start a replacement on another node.
         # A pod with local data is exempt, because its replacement has to run where the data is.

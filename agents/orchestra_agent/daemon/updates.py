@@ -221,7 +221,7 @@ class UpdateHandler:
         if initial is not None:
             needs_network_sync = True
             # A `resumed` snapshot has only the Services and slices that changed since the last session, so
-            # the node has to keep those that it omits.
+            # the node has to keep the Services and slices that the snapshot omits.
             if not orders.resumed:
                 # `kept_slices` are the keys of the EndpointSlices from before a restore from a backup.
                 self._network.catalog.keep_only(

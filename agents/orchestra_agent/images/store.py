@@ -131,7 +131,7 @@ class NodeImages:
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
-        # This discards unfinished folders, and those that a power cut may have damaged.
+        # This discards unfinished folders, and folders that a power cut may have damaged.
         self._layout.recover()
         for folder in list_entries(self._layout.records):
             try:

@@ -2,7 +2,7 @@
 
 Kubernetes does not have these conditions. `node_network.py` calls the functions, and the node agent reports
 the results in the Node's status. A node has a pod network if its pods get addresses of their own. Otherwise,
-all its pods run in the node's network namespace, even those that do not set `hostNetwork`.
+all its pods run in the node's network namespace, even pods that do not set `hostNetwork`.
 
 A `NetworkLayout` has the node's pod CIDR in each IP family. A `RoutingState` says how the pods of other nodes
 are reached: by direct routes or through the VXLAN tunnel. Its `error` is why these could not be set up, if

@@ -121,7 +121,7 @@ class PodWorker(Actor[Message]):
         self._unsubscribe: Callable[[], None] = lambda: None
         self._images = PodImages(self.uid, self.state, context, self._send_soon)
         self._tasks: set[asyncio.Task[None]] = set()
-        # Those of `_tasks` that delete the writable layer of a container's run.
+        # The tasks in `_tasks` that delete the writable layer of a container's run.
         self._layer_deletions: set[asyncio.Task[None]] = set()
         self._timers = Timers(self._send_soon)
         self.resizer = PodResizer(self.state, pod, context, self.tell, self._spawn, self._on_resized)

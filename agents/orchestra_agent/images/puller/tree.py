@@ -90,8 +90,8 @@ class LayerTree:
     def finish(self) -> dict[str, list[str]]:
         """Sets the directories' times and modes. This comes last, because a mode may forbid writing.
 
-        Returns the paths of the implied directories, and of those that contain whiteouts. `stacks.py` needs
-        them later, to compute the result of merging the image's layers.
+        Returns the paths of the implied directories, and of the directories that contain whiteouts.
+        `stacks.py` needs them later, to compute the result of merging the image's layers.
         """
         for path, entry in reversed(self._directories.items()):
             # An unprivileged process must still be able to read the directories, for example to copy all

@@ -90,7 +90,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
         raise LayerRejected("it does not match the diff id in the image's config")
     with (folder / METADATA_FILE).open("w") as file:
         # `tree.finish` sets the directories' modes and times. It returns two lists for the metadata: the
-        # directories that have no entry of their own in the archive, and those that contain whiteouts.
-        # `is_opaque` is no longer read. Release 0.4.0 of the node agent requires the key, so it is written in
-        # case the node is downgraded.
+        # directories that have no entry of their own in the archive, and the directories with whiteouts.
+        # Only release 0.4.0 of the node agent reads `is_opaque`. It requires the key, so the key is written
+        # in case the node is downgraded.
         json.dump({"size_bytes": disk_bytes, "is_opaque": False, **tree.finish()}, file)

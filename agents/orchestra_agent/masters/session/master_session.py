@@ -63,7 +63,7 @@ class MasterSession:
 
     masters: the configured addresses.
     stored_masters: more addresses, which an earlier agent process on this node has stored.
-    handler: builds the messages that describe the node, and handles those that the master sends.
+    handler: builds the messages that describe the node, and handles the master's messages.
     on_unauthorized: is called when a master rejects the node's credentials.
     dial: connects to a master's address.
     wait_until_silent: returns once a master has stopped answering pings.

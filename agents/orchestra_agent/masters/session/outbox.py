@@ -130,7 +130,7 @@ class AgentOutbox:
 
     @property
     def has_events(self) -> bool:
-        """Whether Events are queued, including those that have not set `changed`."""
+        """Whether any Event is queued. Queuing an Event does not always set `changed`."""
         return bool(self._events)
 
     def report_node(self, report: wire.NodeReport) -> None:

@@ -30,8 +30,8 @@ from orchestra_agent.node.address import is_assigned
 
 # The most ports that one agent serves at loopback addresses, over all Services.
 PORTS_MAX: Final = 512
-# Substitute ports lie below those that the agent allocates to containers (by default 20000-29999), so that
-# the two do not collide. Port 80 becomes 18080.
+# Substitute ports lie below the ports that the agent allocates to containers (by default 20000-29999), so
+# that the two ranges do not collide. Port 80 becomes 18080.
 _SUBSTITUTES: Final = range(18_000, 20_000)
 
 

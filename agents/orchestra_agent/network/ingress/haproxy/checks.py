@@ -2,7 +2,7 @@
 
 A snippet is a few lines of configuration that contain a user's text, such as a regular expression from an
 Ingress. A `Pem` is a certificate with its private key, and a digest of both. `proxy.py` has each new snippet
-and certificate checked here, and leaves out those that fail.
+and certificate checked here, and leaves out each snippet or certificate that HAProxy rejects.
 """
 
 import asyncio
