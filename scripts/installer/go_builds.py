@@ -1,0 +1,172 @@
+"""The steps of `./scripts/install` that build programs from Go modules, or copy files from them.
+
+A module's `go.mod` pins the versions. `STEPS` has the tools that are more than one program of `GO_PROGRAMS`.
+"""
+
+import os
+import re
+import shutil
+import tempfile
+from pathlib import Path
+
+from scripts.installer.steps import APT, NotInstalled, make_once, provide, run, say
+from scripts.programs import EXTERNAL_TOOLS, GO_PROGRAMS, PINNED, ROOT, TOOLS
+
+_UNOPTIMIZED = "-N -l -dwarf=false"
+_GATEWAY_SUITE = ROOT / "scripts/official/gateway_suite"
+
+
+def _go(module: Path, verb: str, *words: object) -> None:
+    environment = {**os.environ, "CGO_ENABLED": "0", "GOGC": "400"}
+    # Go itself takes this line only as a minimum. It fetches the version as a module if the machine lacks it.
+    if toolchain := re.search(r"^toolchain (\S+)", (module / "go.mod").read_text(), re.MULTILINE):
+        environment["GOTOOLCHAIN"] = toolchain[1]
+    run("nice", "go", verb, "-buildvcs=false", *words, cwd=module, env=environment)
+
+
+def program(name: str) -> None:
+    """Builds one program of `GO_PROGRAMS`."""
+    module, package = GO_PROGRAMS[name]
+
+    def build() -> None:
+        provide("go")
+        say(f"building {name} (once)")
+        # Test tools are never debugged or timed, so they get the fastest build. A benchmark's program is
+        # optimized.
+        compiler = _UNOPTIMIZED if module.is_relative_to(EXTERNAL_TOOLS) else "-dwarf=false"
+        _go(
+            module,
+            "build",
+            f"-gcflags=all={compiler}",
+            "-ldflags=-s -w",
+            "-o",
+            TOOLS / f"{name}.new",
+            package,
+        )
+        (TOOLS / f"{name}.new").replace(TOOLS / name)
+
+    make_once(name, [*module.glob("go.*"), *module.glob("*.go"), *module.glob("*/*.go")], build)
+
+
+def _conformance_suite() -> None:
+    """Builds Kubernetes' own suite, the program that runs it, and the programs of its images."""
+    module = ROOT / "scripts/official/suite"
+    folder = TOOLS / "conformance-suite"
+    version = PINNED["kubectl"].partition("==")[2]
+    flags = (
+        f"-gcflags=all={_UNOPTIMIZED}",
+        f"-ldflags=-s -w -X k8s.io/component-base/version.gitVersion=v{version}",
+    )
+    programs = {
+        "ginkgo": "github.com/onsi/ginkgo/v2/ginkgo",
+        "agnhost": "k8s.io/kubernetes/test/images/agnhost",
+        "nonewprivs": "k8s.io/kubernetes/test/images/nonewprivs",
+        "resource-consumer": "k8s.io/kubernetes/test/images/resource-consumer",
+        "consume-cpu": "k8s.io/kubernetes/test/images/resource-consumer/consume-cpu",
+        "sample-apiserver": "k8s.io/sample-apiserver",
+        "etcd": "go.etcd.io/etcd/server/v3",
+    }
+
+    def build() -> None:
+        provide("go")
+        say("building the conformance suite (once; it takes about ten minutes of a core, and 3 GB of disk)")
+        folder.mkdir(exist_ok=True)
+        _go(module, "test", "-c", "-vet=off", *flags, "-o", folder / "e2e.test", ".")
+        for name, package in programs.items():
+            _go(module, "build", *flags, "-o", folder / name, package)
+
+    make_once(folder.name, module.iterdir(), build)
+
+
+def _gateway_api() -> None:
+    """Copies the Gateway API's definitions and licence, in the version of its suite.
+
+    The folder has the standard channel, and its subfolder `experimental` has the experimental channel.
+    """
+    folder = TOOLS / "gateway-api"
+
+    def copy() -> None:
+        provide("go")
+        run("go", "mod", "download", "sigs.k8s.io/gateway-api", cwd=_GATEWAY_SUITE)
+        where = run("go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api", cwd=_GATEWAY_SUITE)
+        shutil.rmtree(folder, ignore_errors=True)
+        module = Path(where.splitlines()[-1])
+        run("cp", "-R", "--no-preserve=mode", module / "config/crd/standard", folder)
+        run("cp", "-R", "--no-preserve=mode", module / "config/crd/experimental", module / "LICENSE", folder)
+
+    make_once(folder.name, [_GATEWAY_SUITE / "go.mod", _GATEWAY_SUITE / "go.sum"], copy)
+
+
+def _gateway_suite() -> None:
+    """Builds the Gateway API's own suite, and the echo server of its images."""
+    folder = TOOLS / "gateway-suite"
+    flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
+
+    def build() -> None:
+        provide("go")
+        say("building the Gateway API's suite (once; it takes about three minutes of a core)")
+        _go(_GATEWAY_SUITE, "test", "-c", "-vet=off", *flags, "-o", folder / "gateway.test", ".")
+        _go(_GATEWAY_SUITE, "build", *flags, "-o", f"{folder}/", "tool")
+
+    make_once(folder.name, _GATEWAY_SUITE.iterdir(), build)
+
+
+def _cert_manager() -> None:
+    """Builds cert-manager's programs, and puts its chart together as its own Makefile does."""
+    module = EXTERNAL_TOOLS / "cert_manager"
+    folder = TOOLS / "cert-manager"
+
+    def build() -> None:
+        provide("go")
+        say("building cert-manager (once; it takes about five minutes of a core)")
+        shutil.rmtree(folder, ignore_errors=True)
+        _go(module, "build", f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/", "tool")
+        where = ("go", "list", "-m", "-f", "{{.Dir}}", "github.com/cert-manager/cert-manager")
+        source = Path(run(*where, cwd=module).strip(), "deploy")
+        chart = folder / "chart"
+        run("cp", "-R", "--no-preserve=mode", source / "charts/cert-manager", chart)
+        (chart / "Chart.template.yaml").rename(chart / "Chart.yaml")
+        for definition in source.glob("crds/*.yaml"):
+            shutil.copyfile(definition, chart / "templates" / definition.name)
+
+    make_once(folder.name, module.iterdir(), build)
+
+
+def _ingress_nginx() -> None:
+    """Builds ingress-nginx's controller, copies its template and Lua code, and unpacks the modules they need.
+
+    The modules are not installed, because their LuaJIT would replace the one that the machine has.
+    """
+    module = EXTERNAL_TOOLS / "ingress_nginx"
+    folder = TOOLS / "ingress-nginx"
+    modules = ("libnginx-mod-http-lua", "libnginx-mod-http-ndk", "libnginx-mod-http-set-misc")
+    packages = {*modules, "lua-cjson", "lua-resty-core", "lua-resty-lrucache"}
+
+    def build() -> None:
+        if not shutil.which("apt-get"):
+            raise NotInstalled("ingress-nginx needs modules of Debian's nginx, and apt-get is missing")
+        provide("go")
+        say("building ingress-nginx (once; it takes about two minutes of a core)")
+        shutil.rmtree(folder, ignore_errors=True)
+        flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
+        _go(module, "build", *flags, "-o", folder / "controller", "k8s.io/ingress-nginx/cmd/nginx")
+        source = run("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/ingress-nginx", cwd=module).strip()
+        run("cp", "-R", "--no-preserve=mode", Path(source, "rootfs/etc"), Path(source, "LICENSE"), folder)
+        if os.geteuid() == 0:
+            run(*APT, "update")
+        plan = run(*APT, "--simulate", "install", "--no-install-recommends", *packages)
+        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+            run(*APT, "download", *packages.union(re.findall(r"^Inst (\S+)", plan, re.MULTILINE)), cwd=work)
+            for package in Path(work).iterdir():
+                run("dpkg-deb", "--extract", package, folder / "debian")
+
+    make_once(folder.name, module.iterdir(), build)
+
+
+STEPS = {
+    "conformance-suite": _conformance_suite,
+    "gateway-api": _gateway_api,
+    "gateway-suite": _gateway_suite,
+    "cert-manager": _cert_manager,
+    "ingress-nginx": _ingress_nginx,
+}
