@@ -43,6 +43,7 @@ from orchestra.control.agents.delivery.outbox import Outbox
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.feeds.cluster_info import WelcomeSender
+from orchestra.control.agents.feeds.csi import CsiFeed
 from orchestra.control.agents.feeds.dispatcher import ObjectFeed
 from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.image_tags import TagFeed
@@ -177,6 +178,8 @@ class AgentHub:
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
         # Sends each agent its node's extended resources, and the directories whose free space it must report.
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
+        # Sends CSIDrivers and VolumeAttachments, and stores which CSI volumes each node uses.
+        self._csi = CsiFeed(objects, informers, self._sessions)
         self._pod_cidrs = PodCidrAllocator(objects, informers)
         # Decides after a stream has broken whether the whole node is lost, or only its agent has died.
         self._crash_detector = CrashDetector(liveness, eviction_grace_ms / 1000)
@@ -193,7 +196,7 @@ class AgentHub:
             welcomes=self._welcomes, leases=self._leases, receipts=self._receipts, feed=self._feed,
             drain_notifier=self._drain_notifier, resources=self.resources, routes=self.routes,
             loads=self._loads, image_peers=self.image_peers, service_use=self.service_use, recorder=recorder,
-            nodes=self._nodes, published_ports=published_ports,
+            nodes=self._nodes, published_ports=published_ports, csi=self._csi,
         )  # fmt: skip
         # Limits the concurrent writes of pod statuses, for all sessions together.
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
@@ -208,6 +211,7 @@ class AgentHub:
         if self._unsubscribe is None:
             self._feed.start()
             self.resources.start()
+            self._csi.start()
             # With `replays=False`, the handler is not called for the Nodes that are already cached.
             self._unsubscribe = self._nodes.subscribe(self._node_changed, replays=False)
 
@@ -227,6 +231,7 @@ class AgentHub:
         self.service_use.closed.set()
         self._feed.stop()
         self.resources.stop()
+        self._csi.stop()
         if self._unsubscribe is not None:
             self._unsubscribe()
         self._drain_notifier.stop()
@@ -426,6 +431,7 @@ class AgentHub:
             session.tasks.start("ranges", lambda: self._pod_cidrs.assign_later(register, explain_wait))
         # Waits for the informers to catch up. An outdated snapshot could lack a pod that the agent already
         # runs, and the agent would stop that pod.
+        await self._csi.wait_current(self._objects.store.revision)
         await self._feed.wait_current(self._objects.store.revision)
         await yield_if_due()
         if register.pods:
@@ -436,6 +442,7 @@ class AgentHub:
         restore_notice = restore_updates(self.restored_ns, self._objects.clock.wall_ns())
         keeps_pods = self._receipts.is_valid(register)
         self.resources.session_opened(session, register)
+        self._csi.session_opened(session)
         routes = self.routes.snapshot(node)
         # Queues the NetworkPolicies that the node's pods need.
         self._feed.policies.send_all(node)

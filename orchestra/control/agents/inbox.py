@@ -20,6 +20,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.feeds.cluster_info import WelcomeSender
+from orchestra.control.agents.feeds.csi import CsiFeed
 from orchestra.control.agents.feeds.dispatcher import ObjectFeed
 from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.loads import LoadFeed
@@ -85,6 +86,8 @@ class Inbox:
     service_use: ServiceUse
     # Receives reports on the ports that Services publish on all nodes.
     published_ports: ReportHandler
+    # Receives the lists of the CSI volumes that nodes use.
+    csi: CsiFeed
     recorder: Recorder
     nodes: Informer[core.Node]
 
@@ -134,6 +137,8 @@ class Inbox:
                 self.image_peers.record_report(node, message.node_report.images)
         elif kind == "volume_report":
             session.queue_volume_report(message.volume_report)
+        elif kind == "volumes_in_use":
+            self.csi.record_report(session, message.volumes_in_use)
         elif kind == "wake":
             # Clients are waiting for these Services, which are scaled to zero. `record_use` scales them up.
             for service in message.wake.services:

@@ -67,6 +67,13 @@ class AgentSession:
         self.follows_resources = register.HasField("disk_free_bytes")
         # A slower "pace": large clusters use longer intervals between heartbeats and between keepalive pings.
         self.follows_pace = register.follows_pace
+        # The attachable CSI volumes that the agent has last reported as in use. It is None if the agent does
+        # not support CSI.
+        self.volumes_in_use: agent.VolumesInUse | None = None
+        if register.HasField("volumes_in_use"):
+            self.volumes_in_use = agent.VolumesInUse(names=register.volumes_in_use.names)
+        # Wakes the task that writes `volumes_in_use` to the Node. It is None until that task is needed.
+        self.volumes_in_use_changed: asyncio.Event | None = None
         # Signs the ServiceAccount token that is sent along with a new pod. The default produces no token.
         self.sign_pod_token: PodTokenSigner = no_token
         # How far the node's wall clock is ahead of the master's.

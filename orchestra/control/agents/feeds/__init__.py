@@ -8,6 +8,8 @@ calls the feeds for the objects that the pod needs: `config` (ConfigMaps and Sec
 (NetworkPolicies) and `volumes`. `drains` and `drain_notifier` implement connection draining: they let a
 terminating pod stop once no node routes new connections to it.
 
+`csi` sends CSIDrivers and VolumeAttachments, and acknowledges the agents' lists of volumes in use.
+
 `receipts` gives each agent a hash of its pods' resource versions, which the agent presents when it
 reconnects. If the pods still have these versions, the leader does not send them again.
 """

@@ -19,6 +19,7 @@ from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
 from orchestra.objects.pods.resources import is_extended
+from orchestra.objects.volumes.csi import CONTROLLER_MANAGED
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
 from orchestra.store.events import Recorder
@@ -117,6 +118,25 @@ def _update_resources_annotation(node: core.Node, register: agent.Register) -> b
 
 
 def update_node(node: core.Node, register: agent.Register) -> bool:
+    """Copies the registration into the Node's metadata, and returns whether anything changed."""
+    has_new_labels = _update_labels(node, register)
+    return _update_attach_annotation(node, register) or has_new_labels
+
+
+def _update_attach_annotation(node: core.Node, register: agent.Register) -> bool:
+    """Marks whether CSI volumes may be attached to the node. Returns whether that has changed."""
+    annotations = node.metadata.annotations
+    mounts_csi_volumes = register.HasField("volumes_in_use")
+    if mounts_csi_volumes == (CONTROLLER_MANAGED in annotations):
+        return False
+    if mounts_csi_volumes:
+        annotations[CONTROLLER_MANAGED] = "true"
+    else:
+        del annotations[CONTROLLER_MANAGED]
+    return True
+
+
+def _update_labels(node: core.Node, register: agent.Register) -> bool:
     """Sets the agent's labels on the Node, and keeps all other labels. Returns whether anything changed."""
     wanted = dict(register.labels)
     wanted[LABEL_HOSTNAME] = register.name
@@ -166,6 +186,9 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
         status.features.CopyFrom(register.features)
     del status.runtimeHandlers[:]
     status.runtimeHandlers.extend(register.runtime_handlers)
+    # An agent without CSI support cannot tell what a newer one has left mounted, so the list then stays.
+    if register.HasField("volumes_in_use"):
+        update_volumes_in_use(node, register.volumes_in_use)
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
     withdrawn = {POLICIES_ENFORCED, *REBOOT_CONDITIONS} - {each.type for each in register.conditions}
@@ -173,6 +196,15 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
         status.conditions.remove(condition)
     _update_images(node, register.images)
     return bool(status != before)
+
+
+def update_volumes_in_use(node: core.Node, report: agent.VolumesInUse) -> bool:
+    """Replaces the Node's status.volumesInUse. Returns whether that has changed."""
+    names = sorted(set(report.names))
+    if node.status.volumesInUse == names:
+        return False
+    node.status.volumesInUse[:] = names
+    return True
 
 
 def _update_images(node: core.Node, report: agent.ImageReport) -> bool:

@@ -1,0 +1,65 @@
+"""Names and rules of CSI volumes and their VolumeAttachments, for the control plane and the node agents.
+
+The attach/detach controller (`control/controllers/attachments`) creates and deletes VolumeAttachments, a
+driver's external-attacher carries them out, and the node's agent then mounts the volume.
+
+A volume is identified by its driver and its handle, not by its PersistentVolume: several PersistentVolumes
+may name one volume. The *unique name* joins the two, as in Node.status.volumesInUse.
+
+A VolumeAttachment is *fenced* if it has the annotation `orchestra.dev/at-most-one: "true"`. Only pods that
+stop when their node's lease expires (see `objects/pods/fencing.py`) may use it, so the controller can detach
+the volume from an unreachable node as soon as that lease is over.
+"""
+
+from typing import Final
+
+from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease
+from orchestra.pb import core, storage
+
+# The name of Kubernetes' volume plugin for CSI.
+PLUGIN: Final = "kubernetes.io/csi"
+# This annotation of a Node says that its agent mounts the volumes that the controller attaches.
+CONTROLLER_MANAGED: Final = "volumes.kubernetes.io/controller-managed-attach-detach"
+
+
+def is_csi(volume: storage.PersistentVolume) -> bool:
+    """Whether a CSI driver provides the volume."""
+    return volume.spec.persistentVolumeSource.HasField("csi")
+
+
+def unique_name(driver: str, handle: str) -> str:
+    """Returns a volume's name in a Node's status.volumesInUse and status.volumesAttached."""
+    return f"{PLUGIN}/{driver}^{handle}"
+
+
+def attachment_name(driver: str, handle: str, node: str) -> str:
+    """Returns the name that Kubernetes gives to the VolumeAttachment of a volume and a node."""
+    # Imported here, because it loads OpenSSL, which an idle agent does not need.
+    import hashlib
+
+    return "csi-" + hashlib.sha256(f"{handle}{driver}{node}".encode()).hexdigest()
+
+
+def needs_attachment(driver: storage.CSIDriver | None) -> bool:
+    """Whether a driver's PersistentVolumes must be attached. They must if it has no CSIDriver object."""
+    return driver is None or not driver.spec.HasField("attachRequired") or driver.spec.attachRequired
+
+
+def is_fenced(attachment: storage.VolumeAttachment) -> bool:
+    """Whether only pods that need their node's lease may use the attachment."""
+    return attachment.metadata.annotations.get(AT_MOST_ONE) == "true"
+
+
+def why_not_mountable(attachment: storage.VolumeAttachment | None, pod: core.Pod) -> str:
+    """Returns why a pod cannot use a volume with this VolumeAttachment yet, or "" if it can."""
+    if attachment is None:
+        return "the volume is not attached to the node yet"
+    if attachment.metadata.HasField("deletionTimestamp"):
+        return "the volume is being detached from the node"
+    if not attachment.status.attached:
+        error = attachment.status.attachError.message
+        return f"the volume could not be attached: {error}" if error else "the volume is being attached"
+    if is_fenced(attachment) and not needs_lease(pod):
+        # The controller removes the annotation when it sees this pod.
+        return f"the volume's attachment is still reserved for pods with the annotation {AT_MOST_ONE}"
+    return ""
