@@ -15,6 +15,7 @@ from itertools import accumulate, chain
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
 
 log = get_logger("metrics")
 
@@ -106,6 +107,15 @@ def add_process_metrics(metrics: Metrics) -> None:
     metrics.gauge("process_open_fds", "Open file descriptors.", len(os.listdir("/proc/self/fd")))
     max_fds = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     metrics.gauge("process_max_fds", "The limit on open file descriptors.", max_fds)
+
+
+def add_build_info(metrics: Metrics) -> None:
+    """Adds the metric by which monitoring stacks compare the versions of Kubernetes' components."""
+    major, minor, _ = KUBERNETES_VERSION.split(".")
+    metrics.gauge(
+        "kubernetes_build_info", "The version of Kubernetes that Orchestra reports; always 1.", 1,
+        major=major, minor=minor, git_version=REPORTED_VERSION,
+    )  # fmt: skip
 
 
 @contextlib.asynccontextmanager
