@@ -50,6 +50,7 @@ from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.address import NodeAddress, is_assigned
 from orchestra_agent.node.damaged_files import move_damaged_files
+from orchestra_agent.node.kubelet_root import prepare_kubelet_root, unmount_kubelet_root
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pods.messages import exit_event
 from orchestra_agent.runtime.contract import RuntimeLost
@@ -67,6 +68,7 @@ class Agent:
     """The agent of one node. `ready` is set once `run` has started all tasks."""
 
     def __init__(self, settings: AgentSettings, clock: Clock | None = None) -> None:
+        prepare_kubelet_root(settings.data_dir, settings.kubelet_dir)
         self.parts = AgentParts(settings, clock or SystemClock(), MasterHandler)
         self.ready = asyncio.Event()
 
@@ -182,6 +184,7 @@ class Agent:
                 parts.supervisor.start(
                     "identity", partial(parts.identity.run, parts.session, renew_tokens=parts.tokens.renew)
                 )
+                parts.plugins.start(parts.supervisor)
                 parts.supervisor.start("volumes", parts.provisioner.run)
                 parts.supervisor.start("disks", parts.disks.run)
                 parts.supervisor.start("known-volumes", parts.known_volumes.run)
@@ -222,6 +225,7 @@ class Agent:
         finally:
             parts.memory_trimmer.close()
             parts.tokens.close()
+            await parts.api.close()
             await parts.images.close()
             await parts.streams.close()
             await parts.node_port_proxy.close()
@@ -230,6 +234,8 @@ class Agent:
                 await network.close(remove=stop_containers)
             await runtime.close(stop=stop_containers)
             parts.ports.close()
+            if stop_containers:
+                unmount_kubelet_root(settings.data_dir)
 
     def _reconfigure(self, settings: AgentSettings) -> None:
         """Applies the settings that can change while the agent runs."""

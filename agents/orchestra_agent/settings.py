@@ -74,6 +74,8 @@ class AgentSettings:
     # The directory for container logs, such as /var/log, where collectors such as Fluent Bit look for them.
     # None keeps the logs in the pods' directories.
     node_log_dir: Path | None = None
+    # The folder that pods see as /var/lib/kubelet. None means `kubelet` in the data directory.
+    kubelet_dir: Path | None = None
     # HOST:PORT at which to serve Prometheus metrics. With "", the code for metrics is not even imported.
     metrics_listen: str = ""
     # The limit on the processes and threads of one pod, or 0 for no limit.

@@ -11,6 +11,7 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
+from orchestra_agent.node.kubelet_root import unmount_kubelet_root
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
@@ -30,6 +31,7 @@ async def stop_leftovers(data_dir: Path) -> int:
         await connection.close(stop=True)
     # Kill the processes that a dead spawner has left behind.
     killed = await asyncio.to_thread(clear_leftovers, data_dir)
+    await asyncio.to_thread(unmount_kubelet_root, data_dir)
     await asyncio.to_thread(remove_network, data_dir)
     return killed
 

@@ -24,6 +24,7 @@ from orchestra_agent.daemon.reporter import NodeReporter
 from orchestra_agent.daemon.updates import UpdateHandler
 from orchestra_agent.images.in_cluster import ClusterImages
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
+from orchestra_agent.masters.node_api import NodeApi
 from orchestra_agent.masters.session.handler import SessionHandler
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.fallback.loader import Fallback
@@ -36,7 +37,9 @@ from orchestra_agent.network.scale_to_zero.loader import ScaleToZeroLoader
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
+from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.reboots import Rebooter
+from orchestra_agent.plugins.loader import NodePlugins
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.pods.context import WorkerContext
@@ -51,6 +54,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.server.monitoring.metering import PodMeter
 from orchestra_agent.server.streams.dispatcher import StreamServer
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
 from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes
@@ -95,6 +99,10 @@ class AgentParts:
             # Whether the connection also carries logs or exec, which a switch to another master would end.
             has_streams=lambda: self.streams.is_busy,
         )
+        # Calls the cluster's API with the node's credentials.
+        self.api = NodeApi(identity, self.session)
+        # Waits for CSI drivers, device plugins and DRA drivers.
+        self.plugins = NodePlugins(KubeletRoot.of(settings.data_dir))
         # Orchestra can scale an idle workload to zero. `scale_to_zero.waker` is the component that asks the
         # master to start such a workload again when traffic arrives for it.
         self.scale_to_zero = ScaleToZeroLoader(self.node_port_proxy.catalog, self.session.outbox)
@@ -189,6 +197,7 @@ class AgentParts:
             tokens=self.tokens,
             images=self.images,
             mount_namespace=runtime.mount_namespace,
+            volume_views=KubeletViews(settings.data_dir, runtime.mount_namespace),
             network=self.network.pods,
             # Returns the loopback address and port at which pods reach each port of a Service.
             loopback_addresses=self.fallback.places,

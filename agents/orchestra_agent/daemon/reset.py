@@ -17,6 +17,7 @@ from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.node.data_dir import NETWORK_FILE, locked
+from orchestra_agent.node.kubelet_root import FOLDER_NAME, KubeletRoot
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags, syscalls
@@ -61,9 +62,10 @@ _FILES: Final = (
 
 
 def _own_mounts(data_dir: Path) -> list[str]:
-    """Returns the mount points in the data directory, except those in the folder of persistent volumes."""
+    """Returns the mount points in the data directory and the kubelet folder, except in persistent volumes."""
     top = data_dir.resolve()
-    return [point for point in mounts_below(top) if not Path(point).is_relative_to(top / VOLUMES_FOLDER)]
+    points = [point for point in mounts_below(top) if not Path(point).is_relative_to(top / VOLUMES_FOLDER)]
+    return list(dict.fromkeys((*KubeletRoot.of(data_dir).mounts(), *points)))
 
 
 def plan_reset(data_dir: Path) -> list[str]:
@@ -130,6 +132,9 @@ def _remove(data_dir: Path) -> Sequence[str]:
     # Unlike deleting the folder `pods`, this also removes the pods' logs outside the data directory.
     # `uids` is called to get the uids of the pods to keep. `set()` is empty, so no pod is kept.
     remove_orphaned_directories(data_dir, uids=set)
+    KubeletRoot.of(data_dir).remove()
+    if (data_dir / FOLDER_NAME).is_symlink():
+        (data_dir / FOLDER_NAME).unlink()
     for name in _FOLDERS:
         remove_tree(data_dir / name)
     for name in _FILES:

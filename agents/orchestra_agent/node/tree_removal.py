@@ -23,9 +23,11 @@ def mounts_below(folder: Path) -> list[str]:
 def remove_tree(path: Path) -> None:
     """Removes a directory and its contents. Files that cannot be removed are left, without an error.
 
-    It follows no symlinks, and does not enter file systems that are mounted in the directory.
+    It follows no symlinks, and does not enter file systems that are mounted at or in the directory.
     """
     with contextlib.suppress(OSError):
+        if _remove_if_empty(str(path), None):
+            return
         top = _open_writable(str(path))
         try:
             _empty(top)
@@ -43,7 +45,7 @@ def _open_writable(name: str, dir_fd: int | None = None) -> int:
     return fd
 
 
-def _remove_if_empty(name: str, dir_fd: int) -> bool:
+def _remove_if_empty(name: str, dir_fd: int | None) -> bool:
     """Removes a directory if it is empty, and returns whether it did.
 
     Raises: OSError if it is a mount point, so that the caller does not enter it.

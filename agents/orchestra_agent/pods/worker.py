@@ -116,8 +116,13 @@ class PodWorker(Actor[Message]):
             context.configs,
             spawner_root,
             tokens.projected,
-            # What the pod needs to use PersistentVolumes. The last argument records Events about them.
-            VolumeAccess(context.volumes, context.mount_namespace, partial(context.record, pod, "Normal")),
+            # What the pod needs to use PersistentVolumes. The third argument records Events about them.
+            VolumeAccess(
+                context.volumes,
+                context.mount_namespace,
+                partial(context.record, pod, "Normal"),
+                context.volume_views,
+            ),
         )
         self._unsubscribe: Callable[[], None] = lambda: None
         self._images = PodImages(self.uid, self.state, context, self._send_soon)

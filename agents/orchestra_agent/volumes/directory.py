@@ -27,9 +27,11 @@ from pathlib import Path
 from orchestra.base.records import dataclass
 from orchestra.pb import core
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
+from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.files.disk_use import DiskUse, disk_use
+from orchestra_agent.volumes.view_mounts import remove_views
 
 # The pod's name is truncated to this length, so that the directory's name stays within 255 bytes.
 _POD_NAME_LENGTH_MAX = 120
@@ -168,6 +170,7 @@ class PodDirectory:
     def remove(self) -> None:
         """Removes the pod's directory and logs, except for files that the agent may not delete."""
         node_logs.unpublish(self.logs)
+        remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
         remove_tree(self.path)
 
 

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from orchestra.pb import core
+from orchestra_agent.node.kubelet_root import KubeletRoot, is_standard
 from orchestra_agent.pod_model.spec.environment import expand, unknown_references
 from orchestra_agent.runtime.contract import VolumeMount
 from orchestra_agent.volumes.directory import PodDirectory
@@ -64,6 +65,9 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if has_generated_files(source) or source.HasField("emptyDir"):
         return directory.volume(volume.name)
     if source.HasField("hostPath"):
+        if is_standard(source.hostPath.path):
+            # Each agent has its own /var/lib/kubelet.
+            return KubeletRoot.of(directory.data_dir).on_node(source.hostPath.path)
         # If the node keeps its pod logs outside /var/log, a hostPath such as /var/log/pods is replaced by the
         # real log folder, so that log shippers still work. Any other hostPath is returned unchanged.
         # `directory.logs`, the path of this pod's logs, is passed to locate that folder.

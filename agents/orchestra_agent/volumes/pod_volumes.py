@@ -24,12 +24,15 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.references import volume_and_env_references
 from orchestra.pb import core
+from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.pod_model.spec.configs import ConfigCache, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
+from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.mounts import is_persistent, volume_root
 from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
+from orchestra_agent.volumes.pod_views import views_of
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
 from orchestra_agent.volumes.sources.contents import (
     ContentInputs,
@@ -48,6 +51,7 @@ from orchestra_agent.volumes.sources.empty_dir import (
     provide_empty_dir,
 )
 from orchestra_agent.volumes.sources.host_path import provide_host_path
+from orchestra_agent.volumes.view_mounts import View
 
 log = get_logger("agent.volumes")
 
@@ -94,6 +98,7 @@ class PodVolumes:
         access = access or VolumeAccess()
         # The node's record of PersistentVolumes, and of the pods that use them.
         self._catalog = access.catalog
+        self._views = access.views
         self._persistent = PersistentVolumes(pod, directory, access, spawner_root)
         self._has_persistent = any(map(is_persistent, pod.spec.volumes))
         self._tokens = tokens
@@ -154,7 +159,13 @@ class PodVolumes:
         self._is_populated = await self._retry_until_success(
             partial(asyncio.to_thread, self._populate), report_failure
         )
+        if self._is_populated and self.pod.spec.volumes:
+            self._views.add(self.pod, self._list_views)
+            await self._views.wait_until_mounted(self.pod)
         return self._is_populated
+
+    def _list_views(self) -> list[View]:
+        return views_of(self.pod, self._directory, self._catalog)
 
     def resume(self, *, is_running: bool = True) -> None:
         """Takes over volumes that were set up before the agent restarted.
@@ -164,6 +175,8 @@ class PodVolumes:
         if is_running and self._has_persistent:
             # This registers the pod in `_catalog` as a user of those volumes again.
             self._persistent.resume()
+        if is_running and self.pod.spec.volumes:
+            self._views.add(self.pod, self._list_views)
         self._is_populated = True
 
     def tmpfs_volumes(self) -> tuple[tuple[str, int], ...]:
@@ -239,6 +252,9 @@ class PodVolumes:
         lookup = self._configs.lookup(self.pod.metadata.namespace)
         for kind, name in volume_and_env_references(self.pod):
             lookup(kind, name)
+        if self._spawner_root and kubelet_paths(self.pod):
+            # A CSI driver's mounts have to reach the node, even if the node's own mounts are not shared.
+            KubeletRoot.of(self._directory.data_dir).share()
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("image") or is_persistent(volume):
@@ -375,6 +391,7 @@ class PodVolumes:
 
     async def release(self) -> None:
         """Unmounts and releases the persistent volumes. Call it once the pod's processes are gone."""
+        await self._views.remove(self.pod.metadata.uid)
         if self._has_persistent:
             try:
                 await asyncio.to_thread(self._persistent.unmount)

@@ -11,6 +11,7 @@ The network I/O is done by an "engine": our own HTTP/2 implementation, or grpcio
 """
 
 import asyncio
+import socket
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
@@ -162,6 +163,17 @@ class RpcServer:
             ) from error
         self._server = server
         return port
+
+    async def serve_on(self, listener: socket.socket) -> None:
+        """Starts to serve on a listening socket, which `stop` closes. Raises: OSError."""
+        from orchestra.aio.rpc.http2.server import Http2Server
+
+        self._add_health_and_reflection()
+        # `needs_origin` selects our own engine. grpcio cannot take over a socket.
+        server = self._make_server(needs_origin=True)
+        assert isinstance(server, Http2Server)
+        self._server = server
+        await server.listen_on(listener)
 
     def open(self) -> None:
         """Starts to serve without listening.

@@ -103,15 +103,24 @@ def _node_log_dir(options: Any) -> Path | None:
     Only the agent that is installed as a system service writes to /var/log by default. Other agents may share
     the machine, or run in tests.
     """
+    if options.node_log_dir:
+        return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
+    return Path("/var/log") if _is_system_service(options) else None
+
+
+def _kubelet_dir(options: Any) -> Path | None:
+    """Returns the folder that pods see as /var/lib/kubelet, or None for one in the data directory."""
+    if options.kubelet_dir:
+        return _data_dir(options) / str(options.kubelet_dir)
+    return Path("/var/lib/kubelet") if _is_system_service(options) else None
+
+
+def _is_system_service(options: Any) -> bool:
+    """Whether the agent uses the system service's data directory, and is root outside any user namespace."""
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
     from orchestra_agent.node import user_ids
 
-    if options.node_log_dir:
-        return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
-    if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.host_uid():
-        # The agent uses the system service's data directory, and its uid outside any user namespace is 0.
-        return Path("/var/log")
-    return None
+    return _data_dir(options) == Path(DATA_DIRS[AGENT]) and not user_ids.host_uid()
 
 
 def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
@@ -159,6 +168,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         log_bytes_max=_log_size(options.container_log_max_size),
         log_files_max=options.container_log_max_files,
         node_log_dir=_node_log_dir(options),
+        kubelet_dir=_kubelet_dir(options),
         backoff_initial_ms=min(_RESTART_FIRST_MS, restart_max_ms),
         backoff_max_ms=restart_max_ms,
         shutdown_seconds=options.shutdown_grace_period,
@@ -360,6 +370,12 @@ FLAGS = (
         "The folder in which log collectors find containers' logs, under pods/ and containers/, or none. A "
         "relative path starts at the data directory (default: /var/log if the agent runs as root with the "
         "data directory /var/lib/orchestra-agent, else none).",
+    ),
+    Flag(
+        "kubelet-dir",
+        "The folder that pods see as /var/lib/kubelet, for storage drivers and device plugins. A relative "
+        "path starts at the data directory (default: /var/lib/kubelet if the agent runs as root with the "
+        "data directory /var/lib/orchestra-agent, else kubelet).",
     ),
     Flag("address", "The node's address (default: the local address of its connection to the master)."),
     Flag(

@@ -6,7 +6,6 @@ those only from inside a user namespace, so this module then runs itself as a pr
 
 import os
 import shlex
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -43,7 +42,10 @@ def _remove(data_dir: Path, keeps_volumes: bool) -> None:
     # Each node has a folder in `data_dir`, and keeps a volume's files in NODE/volumes/VOLUME/data.
     if keeps_volumes and any(map(_may_have_data, data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}"))):
         return
-    shutil.rmtree(data_dir, ignore_errors=True)
+    from orchestra_agent.node.tree_removal import remove_tree
+
+    # Unlike `shutil.rmtree`, this does not delete the files of a volume that is still mounted in the folder.
+    remove_tree(data_dir)
 
 
 def _may_have_data(volume: Path) -> bool:

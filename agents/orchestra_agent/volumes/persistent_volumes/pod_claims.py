@@ -21,6 +21,7 @@ from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
 from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
@@ -35,6 +36,8 @@ class VolumeAccess:
     mount_namespace: str = ""
     # Records an Event about the pod, given a reason and a message.
     record: Callable[[str, str], None] = lambda reason, message: None
+    # Shows the pods' volumes in the kubelet's folder.
+    views: KubeletViews = field(default_factory=KubeletViews)
 
 
 def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) -> storage.PersistentVolume:

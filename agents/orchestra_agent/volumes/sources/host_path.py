@@ -87,18 +87,11 @@ def check_shared(path: Path) -> None:
     """
     if not is_host_root():
         raise VolumeFailure("only an agent that runs as root passes a container's mounts on to the node")
-    fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
-    try:
-        mount_id = int(Path(f"/proc/self/fdinfo/{fd}").read_text().partition("mnt_id:")[2].split()[0])
-        mounts = mountinfo.read()
-    finally:
-        os.close(fd)
-    for mount in mounts:
-        # The `tags` are the optional fields of a line of /proc/self/mountinfo.
-        if mount.id == mount_id and not any(tag.startswith("shared:") for tag in mount.tags):
-            # `printable` escapes the bytes of the mount point's path that are not valid UTF-8.
-            point = mountinfo.printable(mount.point)
-            raise VolumeFailure(
-                f'path "{path}" is mounted on "{point}" but it is not a shared mount: '
-                f"run `mount --make-rshared {shlex.quote(point)}` on the node"
-            )
+    mount = mountinfo.mount_of(str(path))
+    if mount is not None and not mount.is_shared:
+        # `printable` escapes the bytes of the mount point's path that are not valid UTF-8.
+        point = mountinfo.printable(mount.point)
+        raise VolumeFailure(
+            f'path "{path}" is mounted on "{point}" but it is not a shared mount: '
+            f"run `mount --make-rshared {shlex.quote(point)}` on the node"
+        )

@@ -118,7 +118,7 @@ class Http2Server:
         return port
 
     async def listen_on(self, bound: socket.socket) -> None:
-        """Accepts connections on an additional bound TCP socket, which the server closes when it stops."""
+        """Accepts connections on an additional bound socket, which the server closes when it stops."""
         # The event loop calls this protocol factory for each connection that it accepts. uvloop accepts only
         # one connection per iteration, which is too slow on a busy server. So `accept_at` also schedules a
         # callback that accepts further connections that wait at `bound`.

@@ -104,6 +104,7 @@ class Forker(Serializable):
         if self.node_rootfs is not None:
             # Creates overlay layers with the directories that every container needs, such as /proc and /dev.
             self.node_rootfs.prepare_images()
+            self.node_rootfs.hide_kubelet_folder()
             # Creates an empty network namespace for pause processes. If they ran in the node's, a container
             # could read the node's connections in /proc/1/net.
             self.pid_namespaces.hide_network()

@@ -202,6 +202,20 @@ class NodeRootfs(Serializable):
                 self.image_upper_in_memory = in_memory
                 self.image_options, _ = self._try_overlay(f"{folder}/layer-trial", [layer])
 
+    def hide_kubelet_folder(self) -> None:
+        """Adds the kubelet's folder, which has the volumes of all pods, to `hidden`. Raises: OSError.
+
+        The data directory has that folder or a symlink to it. It runs at the spawner's start, and again
+        after each upgrade, since an older spawner does not know the folder.
+        """
+        path = os.path.realpath(f"{self.data_directory}/kubelet")
+        covered = [*self.hidden, *(each for each, _ in PRIVATE_DIRECTORIES)]
+        if path in covered or _is_below(path, covered) or not os.path.isdir(path):
+            return
+        self.hidden.append(path)
+        if self.has_node_layer:
+            _make_opaque(f"{self.directory}/node", path, 0o711)
+
     def _prepare_sysfs(self) -> None:
         os.mkdir(self.sysfs)
         syscalls.mount("/sys", self.sysfs, "", syscalls.MS_BIND | syscalls.MS_REC)
@@ -264,10 +278,7 @@ class NodeRootfs(Serializable):
                 ("/dev", 0o755),
                 *((path, 0o711) for path in self.hidden),
             ):
-                # Create the directory in the layer, with the mode and owner that it has on the host.
-                make_like_host(layer, path)
-                os.chmod(layer + path, mode)
-                os.setxattr(layer + path, _OPAQUE, b"y")
+                _make_opaque(layer, path, mode)
             make_devices(f"{layer}/dev")
         except OSError:
             return False
@@ -296,6 +307,14 @@ class NodeRootfs(Serializable):
             finally:
                 remove_upper(upper)
         return "", why
+
+
+def _make_opaque(layer: str, path: str, mode: int) -> None:
+    """Creates a directory in a layer that hides the host's directory at this path. Raises: OSError."""
+    # The directories above it get the modes and owners that they have on the host.
+    make_like_host(layer, path)
+    os.chmod(layer + path, mode)
+    os.setxattr(layer + path, _OPAQUE, b"y")
 
 
 def _make_mount_points(layer: str) -> str:

@@ -38,6 +38,11 @@ class Mount:
         # Some network file systems do not escape the spaces in their options.
         self.super_options = [_unescape(each) for each in b" ".join(options).split(b",")]
 
+    @property
+    def is_shared(self) -> bool:
+        """Whether mounts below this one propagate to and from its copies."""
+        return any(tag.startswith("shared:") for tag in self.tags)
+
 
 def _unescape(field: bytes) -> str:
     """Decodes a field, in which a backslash and three octal digits stand for one byte."""
@@ -76,3 +81,22 @@ def read(file: str | int = SELF_MOUNTINFO) -> list[Mount]:
     with open(file, "rb", buffering=0, closefd=isinstance(file, str)) as table:
         table.seek(0)
         return parse(table.read())
+
+
+def mount_id(path: str) -> int:
+    """Returns the `Mount.id` of the mount on which a path lies. Raises: OSError."""
+    fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        with open(f"/proc/self/fdinfo/{fd}", "rb") as info:
+            return int(info.read().partition(b"mnt_id:")[2].split()[0])
+    finally:
+        os.close(fd)
+
+
+def mount_of(path: str) -> Mount | None:
+    """Returns the mount on which a path lies, or None if that is outside this process's root.
+
+    Raises: OSError.
+    """
+    wanted = mount_id(path)
+    return next((mount for mount in read() if mount.id == wanted), None)

@@ -1,0 +1,43 @@
+"""The interface between plugin registration and the code for each type of plugin."""
+
+from pathlib import Path
+from typing import Final, Protocol
+
+from orchestra.base.errors import OrchestraError
+from orchestra.base.records import dataclass
+
+CSI_PLUGIN: Final = "CSIPlugin"
+DRA_PLUGIN: Final = "DRAPlugin"
+DEVICE_PLUGIN: Final = "DevicePlugin"
+
+
+@dataclass(frozen=True, slots=True)
+class Plugin:
+    """One running instance of a plugin. During a rolling update, two instances may have the same name."""
+
+    # Such as CSI_PLUGIN.
+    type: str
+    # Such as "nfs.csi.k8s.io". It comes from the plugin, and is not validated.
+    name: str
+    # The real path of the socket with the plugin's own service.
+    endpoint: Path
+    # The versions of that service that the plugin supports.
+    versions: tuple[str, ...]
+    # The real path of its socket in plugins_registry, which identifies the instance.
+    socket: Path
+
+
+class PluginRefused(OrchestraError):
+    """The node does not accept a plugin. The plugin is told the message."""
+
+
+class PluginHandler(Protocol):
+    """Takes on the plugins of one type. Calls about different sockets may run concurrently."""
+
+    async def register(self, plugin: Plugin) -> None:
+        """Starts to use a plugin. Raises: OrchestraError or CallError, and is then called again later."""
+        ...
+
+    async def unregister(self, plugin: Plugin) -> None:
+        """Stops using a plugin whose socket is gone or replaced. The agent's exit does not call it."""
+        ...
