@@ -102,7 +102,9 @@ class KubeletRoot:
                 raise failures[0]
 
     def remove(self) -> None:
-        """Deletes the subfolders, except for what is mounted in them, and then the folder if it is empty."""
+        """Unless a mount is left, deletes the subfolders, and then the folder if it is empty."""
+        if self.mounts():
+            return
         for name in _SUBFOLDERS:
             remove_tree(self.path / name)
         with contextlib.suppress(OSError):
@@ -120,6 +122,7 @@ def prepare_kubelet_root(data_dir: Path, wanted: Path | None) -> None:
     A failure is only logged, since most pods do not need the folder.
     """
     try:
+        data_dir.mkdir(parents=True, exist_ok=True)
         _choose_location(data_dir / FOLDER_NAME, wanted)
         KubeletRoot.of(data_dir).make_subfolders()
     except OSError as error:
