@@ -48,7 +48,7 @@ sections:
         `"true"`: the pod never runs at the same time as its replacement, because a node that loses contact
         with the masters stops the pod. `"pinned"`: the pod's data is on one node, so the pod keeps running
         when that node loses contact, and is replaced only after it has stopped. `"false"`: no such
-        protection.
+        protection. The leader also sets `"true"` on a VolumeAttachment that only such pods use.
       see: how-to/stateful-sets.md#at-most-one-pod-per-ordinal
     orchestra.dev/certificate:
       where: Ingress, Gateway, ListenerSet
@@ -457,6 +457,12 @@ sections:
     These volumes are folders on a node's disk. A volume of the StorageClass `replicated` also has a *replica*: a
     periodic copy on a second node. Do not edit the annotations, except to remove `orchestra.dev/found`.
   names:
+    orchestra.dev/attached-volume:
+      where: VolumeAttachment
+      by: the leader
+      means: >-
+        The driver and the handle of the attached CSI volume, as `kubernetes.io/csi/DRIVER^HANDLE`. They
+        identify the volume even after its PersistentVolume was deleted.
     orchestra.dev/claim-deleted:
       where: PersistentVolume
       by: the leader

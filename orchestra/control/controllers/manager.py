@@ -15,6 +15,7 @@ from orchestra.base.clock import Clock
 from orchestra.control.controllers.aggregation import availability
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.aggregation.local import LocalApisReconciler
+from orchestra.control.controllers.attachments.loader import AttachDetachLoader
 from orchestra.control.controllers.auth.certificates import Authority, RootCaReconciler, SigningReconciler
 from orchestra.control.controllers.auth.roles import RolesReconciler
 from orchestra.control.controllers.auth.service_accounts import ServiceAccountsReconciler
@@ -118,6 +119,8 @@ class ControllerGroup:
         # Likewise for pods that wait for other workloads, and for Services that publish ports on all nodes.
         self.published_ports = PublishedPortsLoader(context)
         self._start_order = StartOrderLoader(context)
+        # Likewise for CSI volumes.
+        self.attach_detach = AttachDetachLoader(context)
         # For scale to zero: the workloads that may be scaled to zero replicas while their Services are
         # unused, and the agents' reports about the use of those Services.
         self.scale_to_zero_index = ScaleToZeroIndex(
@@ -217,6 +220,7 @@ class ControllerGroup:
         supervisor.start("aggregated-apis", self._apis.run)
         supervisor.start("autoscaling", self.autoscaling.run)
         supervisor.start("published-ports", self.published_ports.run)
+        supervisor.start("attach-detach", self.attach_detach.run)
         supervisor.start("start-order", self._start_order.run)
         # "sleep" is the task name of the controller that scales idle workloads to zero replicas.
         supervisor.start("sleep", self._run_scale_to_zero)

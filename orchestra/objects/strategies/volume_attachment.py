@@ -22,8 +22,6 @@ class VolumeAttachmentStrategy(Strategy[storage.VolumeAttachment]):
     # A write of the status subresource changes no field of `metadata`.
     metadata_writable_via_status = ()
     has_generation = False
-    # Each create and update returns this warning to the client.
-    no_effect_warning = "Orchestra stores VolumeAttachments, but does not attach any volumes"
     columns = ("NAME", "ATTACHER", "PV", "NODE", "ATTACHED", "AGE")
     # The field descriptions for `orchestra explain` and OpenAPI.
     docs = CSI_DOCS

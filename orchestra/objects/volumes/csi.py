@@ -13,6 +13,7 @@ the volume from an unreachable node as soon as that lease is over.
 
 from typing import Final
 
+from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease
 from orchestra.pb import core, storage
 
@@ -20,6 +21,9 @@ from orchestra.pb import core, storage
 PLUGIN: Final = "kubernetes.io/csi"
 # This annotation of a Node says that its agent mounts the volumes that the controller attaches.
 CONTROLLER_MANAGED: Final = "volumes.kubernetes.io/controller-managed-attach-detach"
+# This annotation of a VolumeAttachment has the volume's unique name, which thus outlives the
+# PersistentVolume.
+ATTACHED_VOLUME: Final = "orchestra.dev/attached-volume"
 
 
 def is_csi(volume: storage.PersistentVolume) -> bool:
@@ -30,6 +34,24 @@ def is_csi(volume: storage.PersistentVolume) -> bool:
 def unique_name(driver: str, handle: str) -> str:
     """Returns a volume's name in a Node's status.volumesInUse and status.volumesAttached."""
     return f"{PLUGIN}/{driver}^{handle}"
+
+
+def unique_name_of(volume: storage.PersistentVolume) -> str:
+    """Returns the unique name of a PersistentVolume's CSI volume, or "" if it is of another type."""
+    source = volume.spec.persistentVolumeSource.csi
+    return unique_name(source.driver, source.volumeHandle) if is_csi(volume) else ""
+
+
+def split_unique_name(name: str) -> tuple[str, str]:
+    """Returns the driver and the handle in a unique name."""
+    driver, _, handle = name.removeprefix(f"{PLUGIN}/").partition("^")
+    return driver, handle
+
+
+def allows_many_nodes(volume: storage.PersistentVolume) -> bool:
+    """Whether a volume's access modes allow it to be attached to several nodes at once."""
+    modes = volume.spec.accessModes
+    return "ReadWriteMany" in modes or "ReadOnlyMany" in modes
 
 
 def attachment_name(driver: str, handle: str, node: str) -> str:
@@ -63,3 +85,20 @@ def why_not_mountable(attachment: storage.VolumeAttachment | None, pod: core.Pod
         # The controller removes the annotation when it sees this pod.
         return f"the volume's attachment is still reserved for pods with the annotation {AT_MOST_ONE}"
     return ""
+
+
+def why_still_attached(attachment: storage.VolumeAttachment, *, is_node_down: bool) -> str:
+    """Explains what an attachment waits for, if no pod on its node wants the volume any more."""
+    node = attachment.spec.nodeName
+    if attachment.metadata.HasField("deletionTimestamp"):
+        if error := attachment.status.detachError.message:
+            return f"the driver could not detach it from node {node}: {error}"
+        return f"the driver is detaching it from node {node}"
+    if not is_node_down:
+        return f"node {node} has not unmounted it yet"
+    if is_fenced(attachment):
+        return f"node {node} is down, and the volume moves when the node's lease has expired"
+    return (
+        f"node {node} is down, and may still be writing to it. The volume moves after 6 minutes, or at once "
+        f"if you switch the node off and run `orchestra taint node {node} {OUT_OF_SERVICE_TAINT}:NoExecute`"
+    )

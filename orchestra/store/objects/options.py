@@ -10,6 +10,7 @@ from typing import Any, Final, Literal
 from orchestra.base.records import dataclass
 from orchestra.objects.kinds import Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
+from orchestra.store.mvcc.model import Compare
 
 
 def _discard_warning(warning: str) -> None:
@@ -48,6 +49,9 @@ class WriteOptions:
     # updates therefore lack them, and the write preserves the stored ones. A listed annotation is neither
     # omitted nor preserved on an object where Terraform or a server-side apply has set it.
     hidden_annotations: tuple[str, ...] = ()
+    # Conditions on other objects, on which a controller has based this write (see `reservations.py`). They
+    # are checked in the write's transaction, and the write raises PreconditionFailed if one does not hold.
+    preconditions: tuple[Compare, ...] = ()
 
     def planned_object(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Returns the planned object with this name, or None. Only a dry run may rely on it."""

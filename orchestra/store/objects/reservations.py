@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 
 from orchestra.base.errors import Invalid
 from orchestra.base.records import record
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Op, Put
 from orchestra.store.objects.encoding import encode_for_storage
 
@@ -98,6 +99,17 @@ def object_update_reservation(obj: ApiObject) -> Reservation:
 def unchanged_since_read(obj: ApiObject) -> Compare:
     """Returns a comparison that holds as long as the object has not changed since it was read."""
     return Compare(_key(obj), CompareTarget.MOD, CompareResult.EQUAL, int(obj.metadata.resourceVersion))
+
+
+def still_absent(kind: Kind, namespace: str, name: str) -> Compare:
+    """Returns a comparison that holds as long as no object has this name."""
+    return Compare(kind.key(namespace, name).encode(), CompareTarget.VERSION, CompareResult.EQUAL, 0)
+
+
+def none_created_after(kind: Kind, revision: int) -> Compare:
+    """Returns a comparison that holds as long as all objects of a kind were created by this revision."""
+    prefix = kind.prefix.encode()
+    return Compare(prefix, CompareTarget.CREATE, CompareResult.LESS, revision + 1, prefix_end(prefix))
 
 
 def _key(obj: ApiObject) -> bytes:

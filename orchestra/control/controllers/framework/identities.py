@@ -39,6 +39,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "system-objects": API_SERVER,
     # In Kubernetes, a controller manager makes the writes of the controllers below.
     "serviceaccount-token": CONTROLLER_MANAGER,
+    "attached-volumes": controller_author("attachdetach-controller"),
     "attributes-class": controller_author("volumeattributesclass-protection-controller"),
     "certificate-signer": controller_author("certificate-controller"),
     "clusterrole": controller_author("clusterrole-aggregation-controller"),

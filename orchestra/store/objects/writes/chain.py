@@ -50,6 +50,7 @@ from orchestra.base.errors import (
     Forbidden,
     Invalid,
     NotFound,
+    PreconditionFailed,
     TooLarge,
     invalid,
     not_found,
@@ -108,6 +109,9 @@ WRITE_TRIES_WITHOUT_BACKOFF = 3
 _SLOW_TO_DECODE_BYTES = 64 << 10
 
 _WRITES_THAT_CHANGE_MANAGED_FIELDS = (CreateWrite, UpdateWrite)
+
+# Stands for `WriteOptions.preconditions` in `Request.preconditions`, whose other keys are those of the store.
+_WRITERS_PRECONDITIONS: Final = b""
 
 # The size limit, for each kind, of the cache of plugins by operation and subresource.
 _PLUGIN_CACHE_MAX: Final = 64
@@ -231,6 +235,9 @@ class WriteChain:
         After a WriteConflict, the caller should try again with a new request. The conflict's `kv` is the
         object's entry as last seen, or None if the object does not exist. Raises: ApiError.
         """
+        own_preconditions = request.write_options.preconditions
+        if own_preconditions:
+            request.preconditions[_WRITERS_PRECONDITIONS] = own_preconditions
         try:
             written = await (
                 request.commit(self._committer, kv)
@@ -245,6 +252,11 @@ class WriteChain:
                 raise
             written = WriteConflict(kv)
         if isinstance(written, WriteConflict):
+            if not await self._store.holds(own_preconditions):
+                raise PreconditionFailed(
+                    f'{request.kind.resource} "{request.name}" was not written: an object on which the write '
+                    "depends has changed"
+                )
             # Drop the cached objects that admission has read, so that the retry reads them again.
             self._lookups.forget(request)
             if written.kv == kv:

@@ -37,6 +37,7 @@ from orchestra.base.records import dataclass
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
+from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.fencing import LEASE_MS, is_pinned, needs_lease, safe_after_ns
 from orchestra.objects.times import time_from_ns
@@ -286,8 +287,10 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         seen[UNREACHABLE_TAINT, ""] = observed.lost_at_ns
     if not taints:
         return (), None
+    # With the taint out-of-service, an administrator has confirmed that the machine is switched off.
+    may_be_running = lost and not is_out_of_service(observed.node)
     not_before_ns = 0
-    if lost:
+    if may_be_running:
         not_before_ns = max(observed.lost_at_ns + observed.eviction_grace_ns, observed.evict_not_before_ns)
     due: list[Eviction] = []
     next_ns: int | None = None
@@ -308,7 +311,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         if until_ns is None:
             continue
         at_ns = max(until_ns, not_before_ns)
-        if lost and needs_lease(pod):
+        if may_be_running and needs_lease(pod):
             # This waits for the lease's duration, plus margins for clock drift and for killing the pod.
             at_ns = max(at_ns, observed.lost_at_ns + safe_after_ns(observed.lease_ns))
         if at_ns <= now_ns:
