@@ -437,7 +437,7 @@ MOVED = {
     ),
     "orchestra.control.edge.certificates.wishes": "orchestra.control.edge.certificates.desired_certificates",
     "orchestra.control.edge.edge": "orchestra.control.edge.context",
-    "orchestra.control.edge.gateways.caches": "orchestra.control.edge.custom_caches",
+    "orchestra.control.edge.gateways.caches": "orchestra.control.controllers.framework.custom_caches",
     "orchestra.control.edge.gateways.part": "orchestra.control.edge.gateways.controllers",
     "orchestra.control.edge.gateways.plans.facts": "orchestra.control.edge.gateways.plans.inputs",
     "orchestra.control.edge.gateways.plans.reach": "orchestra.control.edge.gateways.plans.programmed",

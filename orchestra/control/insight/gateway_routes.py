@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from orchestra.control.edge.custom_caches import run_with_caches
+from orchestra.control.controllers.framework.custom_caches import run_with_caches
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import GATEWAY, HTTP_ROUTE, LISTENER_SET, ResourceRef
 from orchestra.objects.codec.content import content_of

@@ -2,7 +2,7 @@
 
 It runs on the leader, the control plane server that runs the controllers. The functions in `plans/` do no
 I/O. They turn the Gateway API's objects into statuses, and into routing rules for the proxies on the nodes.
-`../custom_caches.py` runs informers for these objects. `controllers.py` passes each change to
+`run_with_caches` runs informers for these objects. `controllers.py` passes each change to
 `plans/planner.py`, which recomputes the affected results. `status_writer.py` writes the statuses and each
 Gateway's Service. Start reading at `plans/planner.py`.
 """

@@ -32,9 +32,9 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.framework.contract import Key, key_of
+from orchestra.control.controllers.framework.custom_caches import run_with_caches
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.edge.context import Edge
-from orchestra.control.edge.custom_caches import run_with_caches
 from orchestra.control.edge.front_services import is_front_service
 from orchestra.control.edge.gateways.plans.inputs import (
     GATEWAY,

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from functools import partial
 
 from orchestra.control.controllers.framework.contract import Key, key_of
-from orchestra.control.edge.custom_caches import run_with_caches
+from orchestra.control.controllers.framework.custom_caches import run_with_caches
 from orchestra.objects.ingress.traefik.names import API_GROUPS, KINDS, identifiers_of
 from orchestra.pb import custom
 from orchestra.store.informer import Informer, latest

@@ -1,9 +1,8 @@
 """Runs informers that cache the custom resources of one API group, including their spec and status.
 
-The informers that the controllers share keep only the metadata of custom resources. So the Gateway controller
-(`gateways/controllers.py`), the cache of Traefik's objects (`ingress/traefik_objects.py`) and the code that
-shows routes in Orchestra's web dashboard (`insight/gateway_routes.py`) run their own informers through
-`run_with_caches`.
+The informers that the controllers share keep only the metadata of custom resources. So the controllers of the
+Gateway API, of Traefik's objects and of VolumeSnapshots, and the code that shows routes in Orchestra's web
+dashboard, run their own informers through `run_with_caches`.
 """
 
 import asyncio
