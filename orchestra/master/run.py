@@ -249,6 +249,7 @@ async def assemble(
             leader=lambda: election.leader,
             leader_changed=election.changed,
             members=backend.members,  # Manages the masters' Raft group. None on etcd.
+            node_ping_timeout_ms=settings.node_ping_timeout_ms,
             # PortGuard authenticates gRPC callers, and authorizes them by each method's rule. FailoverGuard
             # sends them to other masters while this one is cut off from its Raft leader (`backend.contact`).
             guard=FailoverGuard(PortGuard(gate, rules_for(objects.kinds)), backend.contact),

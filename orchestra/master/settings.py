@@ -77,6 +77,8 @@ class MasterSettings:
     # Unlike a kubelet, an agent stops its StatefulSet pods when it has had no contact with the masters for
     # this long, so that their replacements can start safely. For exceptions, see `objects/pods/fencing.py`.
     node_lease_ms: int = LEASE_MS
+    # The least time that an agent has to answer a ping. With 0, the cluster's size decides.
+    node_ping_timeout_ms: int = 0
     # The API address that other machines use, or "" for the address in `listen`.
     advertise: str = ""
     # Whether `advertise` is an IP address of this machine that the machine may lose (--follow-address).

@@ -48,6 +48,7 @@ async def serving(
     keepalive: Keepalive = PATIENT_KEEPALIVE,
     lease_ms: int = LEASE_MS,
     clock: Clock | None = None,
+    node_ping_timeout_ms: int = 0,
 ) -> AsyncIterator[Master]:
     """Runs a master while the block runs."""
     store = store or MemoryStore()
@@ -55,7 +56,7 @@ async def serving(
     await objects.ensure_namespaces()
     informers, liveness = Informers(objects), Liveness()
     recorder = EventRecorder(objects, "kubelet")
-    server = ApiServer(objects, MasterInfo("m1"), keepalive=keepalive)
+    server = ApiServer(objects, MasterInfo("m1"), keepalive=keepalive, node_ping_timeout_ms=node_ping_timeout_ms)
     server.serve_agents(AgentHub(objects, informers, liveness, recorder, master="m1", lease_ms=lease_ms))
     port = await server.start(f"127.0.0.1:{port}")
     tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]

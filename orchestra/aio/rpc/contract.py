@@ -75,7 +75,7 @@ class Aborted(Exception):
 class RequestOrigin:
     """A connection to a server. All calls and HTTP requests that arrive on it share this object."""
 
-    __slots__ = ("__weakref__", "authority", "has_tls", "keepalive", "socket", "state")
+    __slots__ = ("__weakref__", "authority", "has_tls", "keepalive", "ping_timeout_ms_min", "socket", "state")
 
     def __init__(self, socket: Any = None, has_tls: bool = False, authority: bytes | None = None) -> None:
         # The socket, or None with the grpcio engine, which does not expose it.
@@ -87,6 +87,8 @@ class RequestOrigin:
         self.state: Any = None
         # A handler may set this to override the server's keep-alive for this connection. grpcio ignores it.
         self.keepalive: Keepalive | None = None
+        # A handler may set this to wait at least so long for the answer to a ping, whatever the keep-alive is.
+        self.ping_timeout_ms_min = 0
 
 
 class Context(Protocol):

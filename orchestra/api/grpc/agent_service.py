@@ -70,6 +70,7 @@ class AgentsService:
     leader_changed: waits until the leader changes. If it is None, calls that wait for a leader notice the
         election of another master only by polling.
     forwarding: sends calls on to the leader.
+    ping_timeout_ms: the least time that an agent has to answer a ping. With 0, the cluster's size decides.
     """
 
     def __init__(
@@ -78,7 +79,9 @@ class AgentsService:
         leader: Callable[[], Leader | None],
         leader_changed: WaitForLeaderChange | None = None,
         forwarding: Forwarding | None = None,
+        ping_timeout_ms: int = 0,
     ) -> None:
+        self._ping_timeout_ms = ping_timeout_ms
         self._forwarding = forwarding or Forwarding(name, leader)
         self._session_relay = AgentRelay(self._forwarding)
         self._name = name
@@ -136,6 +139,8 @@ class AgentsService:
         # The follower that relays this session to this master, or "" if the agent calls directly.
         relayed_by = metadata.get(FORWARDED_BY, "")
         is_held = RELAY_VIA_FOLLOWER in metadata
+        if self._ping_timeout_ms and not relayed_by:
+            context.origin().ping_timeout_ms_min = self._ping_timeout_ms
         if is_held:
             # Use long HTTP/2 ping timeouts on the agent's connection (`origin()`) from the start, because in
             # a large cluster the agent may wait long for the leader to accept its session.

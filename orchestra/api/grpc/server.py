@@ -70,6 +70,7 @@ class ApiServer:
     leader_changed: waits until the leader changes (`LeaderElection.changed`).
     members: the masters' Raft group, or None if the store is an external etcd cluster.
     keepalive: the HTTP/2 ping settings for agents' connections. All others get USER_KEEPALIVE.
+    node_ping_timeout_ms: the least time that an agent has to answer a ping (--node-ping-timeout).
     guard: authenticates and authorizes calls. None lets every caller in.
     tls: the TLS settings for calls to the leader.
     web: answers the port's HTTP requests that are not gRPC calls.
@@ -85,6 +86,7 @@ class ApiServer:
         leader_changed: WaitForLeaderChange | None = None,
         members: Members | None = None,
         keepalive: Keepalive = SESSION_KEEPALIVE,
+        node_ping_timeout_ms: int = 0,
         guard: AccessGuard | None = None,
         tls: TlsFor = no_tls,
         web: HttpHandler | None = None,
@@ -97,7 +99,7 @@ class ApiServer:
         # A factory for the function that signs a new pod's ServiceAccount token. The hub sends the token to
         # the agent along with the pod, which saves the agent a request. By default, no token is signed.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
-        self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
+        self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding, node_ping_timeout_ms)
         self._server = RpcServer(
             # If a handler raises StoreUnavailable, the caller gets the ApiError that `api_error` makes of it.
             translate={StoreUnavailable: api_error},

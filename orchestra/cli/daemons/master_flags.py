@@ -159,6 +159,14 @@ FLAGS = (
     # --node-lease: an agent that cannot reach any master for this long stops its StatefulSet pods. The
     # masters wait at least as long before they replace those pods, so that no pod runs on two nodes at once.
     NODE_LEASE,
+    Flag(
+        "node-ping-timeout",
+        "How long a node's agent may take to answer a ping before this master closes its connection. Raise it "
+        "for very slow nodes or networks, at the price of noticing a dead node later. It never shortens the "
+        "automatic timeout, which is 2 to 5 seconds by the size of the cluster.",
+        type="duration",
+        default=0.0,
+    ),
     Flag("with-parent", "Stop when standard input closes, as when the parent process exits.", type="bool"),
 )
 
@@ -175,6 +183,8 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         options.advertise = present_address(options.advertise)
     if options.node_eviction_grace < 0:
         raise UsageError("--node-eviction-grace must not be negative")
+    if options.node_ping_timeout < 0:
+        raise UsageError("--node-ping-timeout must not be negative")
     if options.node_lease < 1:
         raise UsageError("--node-lease must be at least 1s: agents could not renew a shorter one in time")
     if options.watch_progress_notify_interval <= 0:
@@ -203,6 +213,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         listen=_address("--listen", options.listen),
         node_eviction_grace_ms=int(options.node_eviction_grace * 1000),
         node_lease_ms=int(options.node_lease * 1000),
+        node_ping_timeout_ms=int(options.node_ping_timeout * 1000),
         advertise=_reachable_address("--advertise", options.advertise) if options.advertise else "",
         follows_address=options.follow_address,
         peer_listen=peer_listen,

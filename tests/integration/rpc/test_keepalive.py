@@ -71,3 +71,13 @@ async def test_an_agent_is_found_sooner_than_a_user_would_be_pinged(monkeypatch)
         async with serving(keepalive=SESSION_KEEPALIVE._replace(interval_ms=50, timeout_ms=100)) as master:
             with stopped_caller(master.port, "/orchestra.agent.v1.Agents/Session", None) as agent:
                 await until(lambda agent=agent: not is_connected(agent))
+
+
+async def test_a_slow_agent_gets_the_longer_ping_timeout(monkeypatch):
+    monkeypatch.setenv(ENGINE_VARIABLE, HTTP2)
+    brief = SESSION_KEEPALIVE._replace(interval_ms=20, timeout_ms=20)
+    async with serving(keepalive=brief, node_ping_timeout_ms=800) as master:
+        began = asyncio.get_running_loop().time()
+        with stopped_caller(master.port, "/orchestra.agent.v1.Agents/Session", None) as agent:
+            await until(lambda: not is_connected(agent))
+        assert asyncio.get_running_loop().time() - began >= 0.8

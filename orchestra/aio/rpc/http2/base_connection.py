@@ -237,7 +237,7 @@ class BaseConnection(asyncio.Protocol):
             return
         keepalive = self.keepalive
         interval = keepalive.interval_ms / 1000
-        timeout = keepalive.timeout_ms / 1000
+        timeout = max(keepalive.timeout_ms, self.origin.ping_timeout_ms_min) / 1000
         # Whether a peer that does not answer pings stays connected while its kernel acknowledges TCP
         # segments. This side allows that with `allows_pauses`, or the peer asks for it with `may_stall`.
         tolerates_stall = keepalive.allows_pauses or self.http2.control.peer_may_stall
