@@ -12,9 +12,10 @@ import subprocess
 import sys
 import tempfile
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 
-from scripts.official import beyond, gateway, images, results
+from scripts.official import beyond, gateway, images, results, virtual_nodes
 from scripts.official.cluster import NODES, POOL, NotStarted, cluster
 from scripts.official.images import SUITE
 from scripts.programs import search_path
@@ -41,6 +42,17 @@ def _options() -> argparse.Namespace:
         action="store_true",
         help="run the specs of [Feature:NetworkPolicy] in place of the conformance specs",
     )
+    parser.add_argument(
+        "--vm",
+        type=int,
+        nargs="?",
+        const=1,
+        default=0,
+        choices=range(1, 4),
+        help="run the nodes (default: one) as virtual machines with cgroup v2, systemd and AppArmor; "
+        "of the conformance specs, run those of sig-node and sig-storage",
+    )
+    parser.add_argument("--resume", action="store_true", help="leave out the specs that have passed in --logs")
     parser.set_defaults(labels="Conformance")
     for flag, (what, labels) in _OTHER_SPECS.items():
         text = f"run {what} in place of the conformance specs"
@@ -49,13 +61,14 @@ def _options() -> argparse.Namespace:
         "--procs",
         type=int,
         default=12,
-        help="specs at a time (default: 12; 5 with --autoscaling, 20 with --beyond)",
+        help="specs at a time (default: 12; 5 with --autoscaling, 20 with --beyond, 4 with --vm)",
     )
     parser.add_argument(
         "--minutes",
         type=float,
         default=25,
-        help="for the parallel specs, and again for the serial ones (default: 25; 60 with --autoscaling, 40 with --beyond)",
+        help="for the parallel specs, and again for the serial ones (default: 25; 60 with --autoscaling, 40 with --beyond, "
+        "120 with --vm)",
     )
     parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
     parser.add_argument(
@@ -69,7 +82,14 @@ def _options() -> argparse.Namespace:
     elif parser.parse_args().labels == beyond.LABELS:
         # Many of these specs wait for minutes by design.
         parser.set_defaults(procs=20, minutes=40)
-    return parser.parse_args()
+    if parser.parse_args().vm:
+        parser.set_defaults(procs=4, minutes=120)
+    options = parser.parse_args()
+    if options.vm and options.gateway:
+        parser.error("--vm does not go with --gateway")
+    if options.resume and not options.logs:
+        parser.error("--resume needs the --logs of the earlier run")
+    return options
 
 
 def _policy_labels() -> str:
@@ -92,6 +112,8 @@ def _run_part(
     chosen = [f"--{flag}={text}" for flag, text in (("focus", options.focus), ("skip", options.skip)) if text]
     if options.labels == beyond.LABELS:
         chosen.append(f"--skip={beyond.LEFT_OUT}")
+    record = results.PassedSpecs(logs / f"{name}-passed.json", resume=options.resume)
+    chosen += [f"--skip={pattern}" for pattern in record.patterns()]
     ginkgo = [
         SUITE / "ginkgo",
         "--no-color",
@@ -108,19 +130,28 @@ def _run_part(
             SUITE / "e2e.test",
             "--",
             # Only the suite's first process counts the nodes. In the others, specs that need several would skip.
-            f"--num-nodes={beyond.NODES if options.labels == beyond.LABELS else NODES}",
+            f"--num-nodes={options.vm or (beyond.NODES if options.labels == beyond.LABELS else NODES)}",
         ]
-        subprocess.run(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=False)
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
+            try:
+                process.wait()
+            except KeyboardInterrupt:
+                # Ginkgo has got the terminal's signal too, and writes the report that --resume needs.
+                process.wait()
+                if report.exists():
+                    record.add(results.read(report))
+                raise
     if not report.exists():
         raise NotStarted(f"the suite has written no report: see {log.name}")
-    return list(results.read(report))
+    return record.add(results.read(report))
 
 
 def _cluster_for(options: argparse.Namespace, work: Path, logs: Path) -> AbstractContextManager[Path]:
+    start = partial(virtual_nodes.cluster, options.vm) if options.vm else cluster
     if options.gateway:
         return cluster(work, logs, options.masters, gateway.provide, f"--load-balancer-pool={POOL}")
     if options.labels == beyond.LABELS:
-        return cluster(
+        return start(
             work,
             logs,
             options.masters,
@@ -129,7 +160,7 @@ def _cluster_for(options: argparse.Namespace, work: Path, logs: Path) -> Abstrac
             nodes=beyond.NODES,
             storage=images.BEYOND_STORAGE,
         )
-    return cluster(work, logs, options.masters, node_flags=_ROOMY if options.labels == _AUTOSCALING else ())
+    return start(work, logs, options.masters, node_flags=_ROOMY if options.labels == _AUTOSCALING else ())
 
 
 def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
@@ -150,6 +181,8 @@ def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
 def _run_suite(options: argparse.Namespace, logs: Path) -> int:
     logs.mkdir(exist_ok=True)
     labels = _policy_labels() if options.network_policies else options.labels
+    if options.vm and labels == "Conformance":
+        labels += " && (sig-node || sig-storage)"
     # Some specs have no time-out of their own, and must not keep the serial ones from running.
     specs = _run_part("parallel", f"{labels} && !Serial", options.procs, options, logs)
     if labels != beyond.LABELS:
@@ -160,7 +193,8 @@ def _run_suite(options: argparse.Namespace, logs: Path) -> int:
         path = logs / "failed" / f"{re.sub('[^A-Za-z0-9]+', '-', spec.name).strip('-')[:200]}.log"
         path.write_text(f"{spec.name}\n{spec.failure}\n\n{spec.output}")
     print(results.summary(specs), flush=True)
-    if labels == beyond.LABELS:
+    # The manual's list is for six nodes on this machine.
+    if labels == beyond.LABELS and not options.vm:
         known = beyond.known_results(beyond.MANUAL.read_text(encoding="utf-8"))
         surprises = beyond.surprises(specs, known, is_complete=not (options.focus or options.skip))
         print("\n".join(surprises) or f"Each failure and skip is listed in docs/{beyond.MANUAL.name}.")
@@ -174,6 +208,9 @@ def main() -> int:
     if os.geteuid():
         sys.exit("conformance: the nodes need root")
     if _INSIDE not in os.environ:
+        if options.vm:
+            # The first build downloads packages, which it could not do in the cluster's network.
+            virtual_nodes.build_image()
         kept = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
         path = os.pathsep.join((str(Path(sys.executable).parent), search_path()))
         words = ["unshare", "--net", "--mount", *sys.orig_argv]

@@ -3,7 +3,7 @@
 import json
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -42,6 +42,29 @@ def read(report: Path) -> Iterator[Spec]:
             output = spec.get("CapturedGinkgoWriterOutput", "")
             yield Spec(name, spec["RunTime"] / 1e9, why, output, is_skipped=state == "skipped")
     yield from [Spec("a spec that was not begun", 0, "the suite has ended early", "")] * left
+
+
+class PassedSpecs:
+    """The specs that have passed so far, which a file keeps for `--resume`. Without `resume`, it starts empty."""
+
+    def __init__(self, file: Path, *, resume: bool) -> None:
+        self._file = file
+        self._earlier: list[Spec] = []
+        if resume and file.exists():
+            self._earlier = [Spec(name, seconds, "", "") for name, seconds in json.loads(file.read_text())]
+        else:
+            file.unlink(missing_ok=True)
+
+    def patterns(self) -> list[str]:
+        """Returns a regular expression for the name of each spec of earlier runs, for Ginkgo's --skip."""
+        # A report's name of a spec has a further space for each container without a text.
+        return [" +" + " +".join(map(re.escape, spec.name.split())) + " *$" for spec in self._earlier]
+
+    def add(self, specs: Iterable[Spec]) -> list[Spec]:
+        """Records the specs of this run that have passed. Returns all of its specs, after the earlier ones."""
+        together = [*self._earlier, *specs]
+        self._file.write_text(json.dumps([(spec.name, spec.seconds) for spec in together if not spec.failure]))
+        return together
 
 
 def summary(specs: Sequence[Spec]) -> str:

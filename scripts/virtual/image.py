@@ -6,9 +6,10 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from scripts.programs import TOOLS
 from scripts.tour import expect
 
 SUITE = "trixie"
@@ -50,13 +51,12 @@ def image() -> Path:
 
 def cached(name: str, recipe: object, build: Callable[[Path], Path]) -> Path:
     """The folder that `build` makes in an empty one. It is built again when the recipe changes."""
-    cache = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache/orchestra")
-    folder = cache / f"{SUITE}-{name}-{hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]}"
+    folder = TOOLS / f"{SUITE}-{name}-{hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]}"
     if not folder.exists():
         expect(os.geteuid() == 0, "only root can build the image of Debian")
         print(f"vm: building {folder.name} (once)", file=sys.stderr)
-        cache.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=cache) as work:
+        TOOLS.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
             build(Path(work)).rename(folder)
     return folder
 
@@ -75,19 +75,27 @@ def make_disk(folder: Path, disk: Path, size: str) -> None:
     run("nice", "mke2fs", "-q", "-t", "ext4", "-d", str(folder), str(disk), size)
 
 
-def _build(work: Path) -> Path:
-    root = work / "root"
-    built = work / "image"
-    hooks = [f"--customize-hook={hook}" for hook in HOOKS]
-    bootstrap(root, "--variant=apt", "--architectures=amd64", f"--include={PACKAGES}", *hooks)
+def install_debian(root: Path, packages: str = PACKAGES, commands: Sequence[str] = HOOKS) -> None:
+    """Fills a new folder with a system that can boot. The shell `commands` get that folder as $1."""
+    hooks = [f"--customize-hook={command}" for command in commands]
+    bootstrap(root, "--variant=apt", "--architectures=amd64", f"--include={packages}", *hooks)
     for name, text in FILES.items():
         (root / name).unlink(missing_ok=True)
         (root / name).write_text(text)
+
+
+def make_image(root: Path, built: Path) -> Path:
+    """Makes the folder `built` with the disk, the kernel and the initrd of a system, and returns it."""
     built.mkdir()
     shutil.copy(next(root.glob("boot/vmlinuz-*")), built / "kernel")
     shutil.copy(root / "boot/initrd", built / "initrd")
     make_disk(root, built / "disk", "16G")
     return built
+
+
+def _build(work: Path) -> Path:
+    install_debian(work / "root")
+    return make_image(work / "root", work / "image")
 
 
 def _is_about_mirror(option: str) -> bool:

@@ -28,7 +28,8 @@ class Machine:
     `devices` are further arguments for qemu.
     """
 
-    def __init__(self, image: Path, folder: Path, devices: Sequence[str] = ()) -> None:
+    def __init__(self, image: Path, folder: Path, devices: Sequence[str] = (), memory: str = "2G") -> None:
+        self._memory = memory
         self._devices = devices
         self.folder = folder
         self.ssh_config = folder / "ssh_config"
@@ -57,7 +58,7 @@ class Machine:
         )
         processor = ["-accel", "kvm", "-cpu", "host", "-smp", "2"] if has_kvm() else ["-accel", "tcg"]
         words = [
-            "qemu-system-x86_64", *processor, "-m", "2G", "-nodefaults", "-display", "none",
+            "qemu-system-x86_64", *processor, "-m", self._memory, "-nodefaults", "-display", "none",
             "-kernel", str(self._image / "kernel"), "-initrd", str(self._image / "initrd"), "-append", kernel,
             "-drive", "file=disk,format=raw,if=virtio,cache=unsafe", "-serial", "file:console",
             "-netdev", f"user,id=net,restrict=on,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",

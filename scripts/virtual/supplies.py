@@ -33,7 +33,7 @@ SETTINGS = {
     "/etc/pip.conf": f"[global]\nno-index = true\nfind-links = {MOUNT_POINT}/wheels\n",
     "/etc/environment": f"ORCHESTRA_DEBIAN_MIRROR=file://{MOUNT_POINT}/debian\n",
 }
-_DEBIAN_13 = HostPlatform("x86_64", "glibc", (2, 41), (3, 13))
+DEBIAN_13 = HostPlatform("x86_64", "glibc", (2, 41), (3, 13))
 # As in the public image: root prepares the volume, and the user postgres creates and serves the database.
 _ENTRYPOINT = """#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then
@@ -57,7 +57,7 @@ def supplies() -> Path:
 def _build(work: Path) -> Path:
     files = work / "files"
     _add_apt_repository(files / "apt", work / "root")
-    platforms = [f"--platform={tag}" for tag in _DEBIAN_13.platform_tags()]
+    platforms = [f"--platform={tag}" for tag in DEBIAN_13.platform_tags()]
     download = [sys.executable, "-m", "pip", "download", "--only-binary=:all:", "--python-version=3.13"]
     run(*download, *platforms, f"--dest={files}/wheels", *running_source().requirements)
     asyncio.run(_add_haproxy_mirror(files, work / "cache"))

@@ -1,7 +1,10 @@
-"""How `./scripts/conformance --beyond` compares a run with the manual's table of specs that do not pass."""
+"""How `./scripts/conformance --beyond` compares a run with the manual's table of specs that do not pass, and how a run resumes."""
+
+import re
+from pathlib import Path
 
 from scripts.official import beyond
-from scripts.official.results import Spec
+from scripts.official.results import PassedSpecs, Spec
 
 MANUAL = """
 | Text in the spec's name | Specs | Result | Reason |
@@ -36,3 +39,16 @@ def test_a_listed_spec_that_passes_outdates_the_manual():
         "the manual lists 2 specs for `NodeLease`, and this run has 1"
     ]
     assert beyond.surprises(specs, KNOWN, is_complete=False) == []
+
+
+def test_a_resumed_run_leaves_out_exactly_the_specs_that_have_passed(tmp_path: Path) -> None:
+    file = tmp_path / "passed.json"
+    passed = Spec("[sig-node] Pods  should work (twice)", 3, "", "")
+    failed = Spec("[sig-node] Pods should work (twice) again", 4, "it has timed out", "")
+    assert PassedSpecs(file, resume=False).add([passed, failed]) == [passed, failed]
+    resumed = PassedSpecs(file, resume=True)
+    (pattern,) = resumed.patterns()
+    assert re.search(pattern, "Kubernetes e2e suite [sig-node] Pods should work (twice)")
+    assert not re.search(pattern, f"Kubernetes e2e suite {failed.name}")
+    assert resumed.add([failed]) == [passed, failed]
+    assert PassedSpecs(file, resume=False).patterns() == []

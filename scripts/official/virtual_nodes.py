@@ -1,0 +1,180 @@
+"""The nodes of `./scripts/conformance --vm`: virtual machines with Debian's kernel, cgroup v2, systemd and AppArmor.
+
+`__main__.py` calls `cluster` in place of the function of that name in `cluster.py`. The masters, the registry
+and the suite stay on this machine. Each virtual machine has a tap device on their bridge, and runs the agent
+as the systemd unit that `orchestra service install` writes.
+"""
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+from scripts.official import cluster as local
+from scripts.official import images
+from scripts.tour import Failed
+from scripts.virtual import node_image
+from scripts.virtual.image import run
+from scripts.virtual.machine import Machine, has_kvm
+
+_LAN = "192.168.77"
+# An emulated processor is some twenty times slower than a real one, and its agent answers pings late.
+_MASTER_FLAGS = ("--node-ping-timeout=2m",)
+_MEMORY = "4G"
+# This unit connects the second network device to the bridge, and mounts the code, at each boot.
+_NODE_UNIT = f"""[Unit]
+After=wired.service
+Before=network.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=sh -ec 'ip link set eth1 up; ip address add {{address}}/24 dev eth1; ip route replace default via {_LAN}.1'
+ExecStart=mount -o ro /dev/vdb {node_image.CODE}
+[Install]
+WantedBy=multi-user.target
+"""
+# Most specs use these images. A first pull is slow, and must not count against the time-out of a spec.
+_COMMON_IMAGES = {
+    "busybox": "registry.k8s.io/e2e-test-images/busybox:1.37.0-1",
+    "agnhost": "registry.k8s.io/e2e-test-images/agnhost:2.56",
+    "pause": "registry.k8s.io/pause:3.10.1",
+}
+_FILE_SYSTEMS_OF_CGROUPS = {"cgroup2fs": "cgroup v2", "tmpfs": "cgroup v1"}
+
+
+def build_image() -> None:
+    """Builds the machines' system unless it is cached. Exits with a message if that fails."""
+    try:
+        node_image.system_image()
+    except Failed as error:
+        sys.exit(f"conformance: {error}")
+
+
+@contextmanager
+def cluster(
+    count: int,
+    work: Path,
+    logs: Path,
+    masters: int,
+    provide: Callable[[str], None] = images.provide,
+    *flags: str,
+    node_flags: Sequence[str] = (),
+    nodes: int = 0,
+    storage: Path | None = None,
+) -> Iterator[Path]:
+    """Runs a cluster whose only nodes are `count` virtual machines, and yields a kubeconfig. Raises: NotStarted.
+
+    The other arguments are those of `cluster.cluster`, but `nodes` is ignored. The variable ORCHESTRA_VMS names
+    a folder for other commands: `ssh -F $ORCHESTRA_VMS/n1/ssh_config debian` logs in to the node n1.
+    """
+    with ExitStack() as stack:
+        master_flags = (*flags, *_MASTER_FLAGS)
+        kubeconfig = stack.enter_context(
+            local.cluster(work, logs, masters, provide, *master_flags, nodes=0, storage=storage)
+        )
+        os.environ["ORCHESTRA_VMS"] = str(work)
+        try:
+            system = node_image.system_image()
+            code = node_image.make_code_disk(system, work)
+            machines = []
+            for number in range(1, count + 1):
+                machines.append(stack.enter_context(closing(_new_machine(number, system, code, work))))
+            for machine in machines:
+                stack.callback(_save_journal, machine, logs)
+            with ThreadPoolExecutor(count) as threads:
+                started = [
+                    threads.submit(_start_node, machine, number, node_flags)
+                    for number, machine in enumerate(machines, 1)
+                ]
+            descriptions = [each.result() for each in started]
+        except (Failed, subprocess.SubprocessError) as error:
+            raise local.NotStarted(f"a virtual machine has not become a node: {error}") from error
+        report = [*descriptions, f"Flags of the masters: {' '.join(master_flags)}"]
+        if node_flags:
+            report.append(f"Flags of the agents: {' '.join(node_flags)}")
+        (logs / "nodes.txt").write_text("\n".join(report) + "\n")
+        print("\n".join(report), flush=True)
+        yield kubeconfig
+        print((logs / "nodes.txt").read_text(), end="", flush=True)
+
+
+def _new_machine(number: int, system: Path, code: Path, work: Path) -> Machine:
+    name = f"n{number}"
+    run("ip", "tuntap", "add", name, "mode", "tap")
+    run("ip", "link", "set", name, "up", "master", "lan")
+    devices = [
+        "-drive", f"file={code},format=raw,if=virtio,readonly=on",
+        "-netdev", f"tap,id=lan,ifname={name},script=no,downscript=no",
+        "-device", f"virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:77:00:{number:02x}",
+    ]  # fmt: skip
+    (work / name).mkdir()
+    return Machine(system, work / name, devices, memory=_MEMORY)
+
+
+def _start_node(machine: Machine, number: int, flags: Sequence[str]) -> str:
+    """Boots a machine, waits until it runs pods, and returns a line that describes it."""
+    name = machine.folder.name
+    settings = {
+        "name": name,
+        "data-dir": "/var/lib/orchestra-agent",
+        "join": run("orchestra", "token", "create").strip(),
+        **dict(flag.removeprefix("--").split("=", 1) for flag in flags),
+    }
+    files = {
+        "/etc/hostname": name,
+        "/etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {name}\n",
+        "/etc/resolv.conf": "nameserver 127.0.0.1\n",
+        "/etc/systemd/system/node.service": _NODE_UNIT.format(address=f"{_LAN}.{10 + number}"),
+        "/etc/orchestra/agent.yaml": json.dumps(settings),
+        "/etc/orchestra/registries.yaml": (machine.folder.parent / "registries.yaml").read_text(),
+    }
+    script = ["mkdir -p /etc/orchestra"]
+    script += [f"printf %s {shlex.quote(text)} >{path}" for path, text in files.items()]
+    script += ["chmod 600 /etc/orchestra/agent.yaml", f"hostname {name}", "systemctl enable -q --no-reload node"]
+    script += ["systemctl start node", "orchestra service install agent", "orchestra service start agent"]
+    machine.power_on()
+    machine.run(" && ".join(script))
+    return _describe(machine, _run_first_pod(name))
+
+
+def _run_first_pod(node: str) -> str:
+    """Has a node pull the common images. Returns the AppArmor profile of a container with default settings."""
+    name = f"first-{node}"
+    containers: list[dict[str, object]] = [
+        {"name": container, "image": image} for container, image in _COMMON_IMAGES.items()
+    ]
+    containers[0]["command"] = ["sleep", "3600"]
+    spec = {"nodeName": node, "terminationGracePeriodSeconds": 1, "containers": containers}
+    overrides = json.dumps({"spec": spec})
+    run("orchestra", "wait", f"node/{node}", "--for=create", "--timeout=10m")
+    run("orchestra", "wait", f"node/{node}", "--for=condition=Ready", "--timeout=10m")
+    run("orchestra", "run", name, f"--image={_COMMON_IMAGES['busybox']}", f"--overrides={overrides}")
+    run("orchestra", "wait", f"pod/{name}", "--for=condition=Ready", "--timeout=20m")
+    profile = run("orchestra", "exec", name, "-c", "busybox", "--", "cat", "/proc/self/attr/current")
+    run("orchestra", "delete", "pod", name)
+    return profile.strip()
+
+
+def _describe(machine: Machine, profile: str) -> str:
+    script = "uname -r; stat -fc %T /sys/fs/cgroup; systemctl --version | head -1 | cut -d' ' -f1,2"
+    kernel, file_system, systemd = machine.run(script).splitlines()
+    is_confined = profile.endswith("(enforce)")
+    facts = (
+        f"Linux {kernel}",
+        _FILE_SYSTEMS_OF_CGROUPS[file_system],
+        systemd,
+        f"AppArmor confines containers with {profile}" if is_confined else "AppArmor confines no container",
+        "KVM" if has_kvm() else "one emulated processor",
+    )
+    return f"Node {machine.folder.name}: {', '.join(facts)}"
+
+
+def _save_journal(machine: Machine, logs: Path) -> None:
+    """Saves the logs of the agent and of the kernel, which has AppArmor's denials."""
+    journal = machine.run("journalctl --no-pager -o short-precise", check=False)
+    (logs / f"{machine.folder.name}.log").write_text(journal + "\n")
