@@ -52,7 +52,9 @@ def _options() -> argparse.Namespace:
         help="run the nodes (default: one) as virtual machines with cgroup v2, systemd and AppArmor; "
         "of the conformance specs, run those of sig-node and sig-storage",
     )
-    parser.add_argument("--resume", action="store_true", help="leave out the specs that have passed in --logs")
+    parser.add_argument(
+        "--resume", action="store_true", help="leave out the specs that have passed in --logs"
+    )
     parser.set_defaults(labels="Conformance")
     for flag, (what, labels) in _OTHER_SPECS.items():
         text = f"run {what} in place of the conformance specs"

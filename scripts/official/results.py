@@ -63,7 +63,9 @@ class PassedSpecs:
     def add(self, specs: Iterable[Spec]) -> list[Spec]:
         """Records the specs of this run that have passed. Returns all of its specs, after the earlier ones."""
         together = [*self._earlier, *specs]
-        self._file.write_text(json.dumps([(spec.name, spec.seconds) for spec in together if not spec.failure]))
+        self._file.write_text(
+            json.dumps([(spec.name, spec.seconds) for spec in together if not spec.failure])
+        )
         return together
 
 

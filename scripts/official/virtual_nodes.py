@@ -135,7 +135,11 @@ def _start_node(machine: Machine, number: int, flags: Sequence[str]) -> str:
     }
     script = ["mkdir -p /etc/orchestra"]
     script += [f"printf %s {shlex.quote(text)} >{path}" for path, text in files.items()]
-    script += ["chmod 600 /etc/orchestra/agent.yaml", f"hostname {name}", "systemctl enable -q --no-reload node"]
+    script += [
+        "chmod 600 /etc/orchestra/agent.yaml",
+        f"hostname {name}",
+        "systemctl enable -q --no-reload node",
+    ]
     script += ["systemctl start node", "orchestra service install agent", "orchestra service start agent"]
     machine.power_on()
     machine.run(" && ".join(script))

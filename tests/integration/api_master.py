@@ -56,7 +56,9 @@ async def serving(
     await objects.ensure_namespaces()
     informers, liveness = Informers(objects), Liveness()
     recorder = EventRecorder(objects, "kubelet")
-    server = ApiServer(objects, MasterInfo("m1"), keepalive=keepalive, node_ping_timeout_ms=node_ping_timeout_ms)
+    server = ApiServer(
+        objects, MasterInfo("m1"), keepalive=keepalive, node_ping_timeout_ms=node_ping_timeout_ms
+    )
     server.serve_agents(AgentHub(objects, informers, liveness, recorder, master="m1", lease_ms=lease_ms))
     port = await server.start(f"127.0.0.1:{port}")
     tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]

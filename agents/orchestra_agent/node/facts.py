@@ -15,11 +15,13 @@ from orchestra.base.records import dataclass
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.images.oci.labels import VARIANT
 from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABEL, USER_LABEL
+from orchestra.objects.pods.resources import amount_of
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.program_platform import own_platform, own_target
+from orchestra_agent.runtime.spawner.control_groups import huge_pages
 
 _PODS_DEFAULT = 110
 _LABEL_MAX = 63
@@ -62,6 +64,8 @@ def capacity(overrides: Mapping[str, str], data_dir: Path) -> dict[str, str]:
         "ephemeral-storage": str(quantity_of_bytes(disk.f_blocks * disk.f_frsize // 1024 * 1024)),
         "pods": str(_PODS_DEFAULT),
     }
+    for page_bytes, total in huge_pages.pools().items():
+        found[f"hugepages-{quantity_of_bytes(page_bytes)}"] = str(quantity_of_bytes(total))
     return {**found, **overrides}
 
 
@@ -76,6 +80,10 @@ def allocatable(capacity: Mapping[str, str], reserved: Mapping[str, str]) -> dic
                 f"--reserved {name}={text} is more than the node has: {capacity.get(name, 'none')}"
             )
         found[name] = str(left)
+    # The pools of huge pages are part of the machine's memory, but ordinary allocations cannot use them.
+    in_pools = sum(amount_of(name, text) for name, text in capacity.items() if name.startswith("hugepages-"))
+    if in_pools:
+        found["memory"] = str(quantity_of_bytes(max(0, amount_of("memory", found["memory"]) - in_pools)))
     return found
 
 

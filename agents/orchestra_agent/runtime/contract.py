@@ -56,6 +56,8 @@ class ResourceLimits:
     memory: int = 0
     # The number of processes and threads.
     pids: int = 0
+    # (the bytes of one huge page, the bytes of all pages of that size). A resize cannot change them.
+    huge_pages: tuple[tuple[int, int], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +157,8 @@ class SandboxSpec:
     # With `hostUsers: false`, the path of a file in which the runtime saves the range of the node's uids and
     # gids that it has chosen for the pod. Otherwise "".
     user_ids: str = ""
+    # The directory of each emptyDir of huge pages, and the bytes of one page.
+    huge_page_volumes: tuple[tuple[str, int], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

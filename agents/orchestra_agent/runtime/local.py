@@ -232,7 +232,9 @@ class LocalRuntime:
             hostname=spec.hostname,
             share_pids=spec.share_pids,
             tmpfs=spec.memory_volumes,
+            hugetlbfs=spec.huge_page_volumes,
             limits=_limit_values(spec.limits),
+            huge_pages=spec.limits.huge_pages,
             leased=spec.leased,
             # Files that every container sees, such as /etc/hosts: the text of each, by its path.
             files=dict(spec.files),
@@ -283,6 +285,7 @@ class LocalRuntime:
                 # An empty directory for the container's writable layer.
                 scratch=spec.scratch,
                 limits=_limit_values(spec.limits),
+                huge_pages=spec.limits.huge_pages,
                 oom_score=spec.oom_score,
                 stdin=spec.stdin,
                 tty=spec.tty,

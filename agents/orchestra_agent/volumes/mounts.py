@@ -23,7 +23,6 @@ from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.files.subpath import make_subpath
 from orchestra_agent.volumes.node_logs import resolve_host_path
 from orchestra_agent.volumes.sources.contents import has_generated_files, is_secret
-from orchestra_agent.volumes.sources.empty_dir import MEMORY
 from orchestra_agent.volumes.sources.host_path import check_shared, check_visible
 
 # The allowed values of a volumeMount's bindMountOptions.
@@ -90,7 +89,7 @@ def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirec
     if has_generated_files(source):
         return "secrets" if is_secret(source) else "files"
     if source.HasField("emptyDir"):
-        return "memory" if source.emptyDir.medium == MEMORY else "disk"
+        return "memory" if source.emptyDir.medium else "disk"
     if source.HasField("image"):
         return ""
     # `directory.mounts` is the folder below which the pod's NFS exports and block devices are mounted.

@@ -47,6 +47,8 @@ from orchestra_agent.volumes.sources.empty_dir import (
     MEMORY,
     follows_kubelet_defaults,
     fs_group,
+    has_huge_pages,
+    huge_page_bytes,
     memory_limit,
     provide_empty_dir,
 )
@@ -193,6 +195,17 @@ class PodVolumes:
             found.append((str(self._directory.secrets), 0))
         return tuple(found)
 
+    def huge_page_volumes(self) -> tuple[tuple[str, int], ...]:
+        """Returns the directory and the page size in bytes of each hugetlbfs. Call it after `prepare`."""
+        return tuple(
+            (
+                str(self._directory.volume(volume.name)),
+                huge_page_bytes(volume.volumeSource.emptyDir, self.pod),
+            )
+            for volume in self.pod.spec.volumes
+            if has_huge_pages(volume.volumeSource.emptyDir)
+        )
+
     def _has_secrets(self) -> bool:
         """Whether a volume has a Secret or a ServiceAccount token in it."""
         return any(is_secret(volume.volumeSource) for volume in self.pod.spec.volumes)
@@ -269,6 +282,11 @@ class PodVolumes:
                 if has_generated_files(source):
                     # The result is not needed yet. The call raises if a source is missing.
                     contents_of(source, self._content_inputs())
+                elif has_huge_pages(source.emptyDir):
+                    if not self._spawner_root:
+                        raise VolumeFailure("this node has no namespaces, and cannot mount huge pages")
+                    # This call raises if the pod's requests do not fit the medium.
+                    huge_page_bytes(source.emptyDir, self.pod)
                 root.mkdir(parents=True, exist_ok=True)
 
     def _populate(self) -> None:

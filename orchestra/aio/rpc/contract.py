@@ -87,7 +87,8 @@ class RequestOrigin:
         self.state: Any = None
         # A handler may set this to override the server's keep-alive for this connection. grpcio ignores it.
         self.keepalive: Keepalive | None = None
-        # A handler may set this to wait at least so long for the answer to a ping, whatever the keep-alive is.
+        # A handler may set this to wait at least so long for the answer to a ping, whatever the keep-alive
+        # is.
         self.ping_timeout_ms_min = 0
 
 

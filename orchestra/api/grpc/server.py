@@ -99,7 +99,9 @@ class ApiServer:
         # A factory for the function that signs a new pod's ServiceAccount token. The hub sends the token to
         # the agent along with the pod, which saves the agent a request. By default, no token is signed.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
-        self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding, node_ping_timeout_ms)
+        self._agents = AgentsService(
+            info.name, leader, leader_changed, self._forwarding, node_ping_timeout_ms
+        )
         self._server = RpcServer(
             # If a handler raises StoreUnavailable, the caller gets the ApiError that `api_error` makes of it.
             translate={StoreUnavailable: api_error},

@@ -267,7 +267,7 @@ class ScaleDownPlanner:
         safe = pod.metadata.annotations.get(SAFE_VOLUMES, "").split(",")
         for volume in pod.spec.volumes:
             source = volume.volumeSource
-            is_on_disk = source.HasField("emptyDir") and source.emptyDir.medium != "Memory"
+            is_on_disk = source.HasField("emptyDir") and not source.emptyDir.medium
             if (is_on_disk or source.HasField("hostPath")) and volume.name not in safe:
                 return f'has files on the node, in its volume "{volume.name}"'
         return ""

@@ -69,6 +69,15 @@ def is_extended(name: str) -> bool:
     return "/" in name and "kubernetes.io/" not in name
 
 
+def huge_page_amounts(amounts: Mapping[str, int]) -> dict[int, int]:
+    """Selects the amounts of resources such as hugepages-2Mi, and returns them by the bytes of one page."""
+    return {
+        as_int(parse_quantity(name.removeprefix("hugepages-"))): amount
+        for name, amount in amounts.items()
+        if name.startswith("hugepages-")
+    }
+
+
 def is_pod_level(resource: str) -> bool:
     """Whether a resource may appear in a pod's own `spec.resources`."""
     return resource in ("cpu", "memory") or resource.startswith("hugepages-")

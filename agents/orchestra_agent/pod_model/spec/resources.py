@@ -7,7 +7,7 @@ Source: Kubernetes' pkg/kubelet/cm (ResourceConfigForPod) and pkg/kubelet/qos (G
 """
 
 from orchestra.objects.pods.qos import qos_class
-from orchestra.objects.pods.resources import amounts_of, pod_amounts, pod_limits
+from orchestra.objects.pods.resources import amounts_of, huge_page_amounts, pod_amounts, pod_limits
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.docker_loader import docker_options_of
 from orchestra_agent.runtime.contract import ResourceLimits
@@ -29,7 +29,13 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
     memory = limits.get("memory") or pod_level.get("memory", 0)
     docker_options = docker_options_of(pod).get(container.name)
     pids = max(0, docker_options.get("pidsLimit", 0)) if docker_options else 0
-    return ResourceLimits(cpu_request=requests.get("cpu", cpu), cpu_limit=cpu, memory=memory, pids=pids)
+    return ResourceLimits(
+        cpu_request=requests.get("cpu", cpu),
+        cpu_limit=cpu,
+        memory=memory,
+        pids=pids,
+        huge_pages=tuple(huge_page_amounts(pod_level | limits).items()),
+    )
 
 
 def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
@@ -44,6 +50,8 @@ def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
         cpu_limit=limits.get("cpu", 0),
         memory=limits.get("memory", 0),
         pids=pids,
+        # Huge pages cannot be overcommitted. A pod-level limit applies even if the containers request less.
+        huge_pages=tuple(huge_page_amounts(requests | limits).items()),
     )
 
 

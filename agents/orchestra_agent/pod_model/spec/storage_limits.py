@@ -17,17 +17,13 @@ STORAGE = "ephemeral-storage"
 def volume_limits(pod: core.Pod) -> dict[str, int]:
     """Returns the sizeLimit in bytes of each emptyDir on disk.
 
-    An emptyDir with the medium Memory is left out: it is a tmpfs, whose size the kernel enforces.
+    An emptyDir with the medium Memory or HugePages is left out, because the kernel limits its size.
     """
     limits = {}
     for volume in pod.spec.volumes:
         empty_dir = volume.volumeSource.emptyDir
         # In protobuf, a Quantity keeps its text, such as "1Gi", in the field `string`.
-        if (
-            volume.volumeSource.HasField("emptyDir")
-            and empty_dir.medium != "Memory"
-            and empty_dir.sizeLimit.string
-        ):
+        if volume.volumeSource.HasField("emptyDir") and not empty_dir.medium and empty_dir.sizeLimit.string:
             limits[volume.name] = parse_quantity(empty_dir.sizeLimit.string).value()
     return limits
 

@@ -146,6 +146,8 @@ class PodSandbox:
             spec = docker_sandbox_spec(self.pod, build_spec, network, self._context)
         else:
             spec = build_spec(self.pod)
+        if huge_page_volumes := self._volumes.huge_page_volumes():
+            spec = replace(spec, huge_page_volumes=huge_page_volumes)
         if has_user_namespace(self.pod.spec):
             spec = _with_user_namespace(spec, record_file=self._directory.user_ids)
         await runtime.open_sandbox(spec)

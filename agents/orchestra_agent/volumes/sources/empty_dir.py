@@ -8,6 +8,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
+from orchestra.objects.pods.resources import huge_page_amounts, pod_amounts
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core
 from orchestra_agent.node import user_ids
@@ -16,6 +17,8 @@ from orchestra_agent.pod_model.spec.resources import limits_of_pod
 from orchestra_agent.volumes.failures import VolumeFailure
 
 MEMORY: Final = "Memory"
+# This medium may also name a page size, as in HugePages-2Mi.
+_HUGE_PAGES: Final = "HugePages"
 # Any user of a container may write.
 _MODE: Final = 0o777
 # Set-group-ID: files made in the directory belong to its group.
@@ -53,14 +56,42 @@ def provide_empty_dir(
     `group` is the pod's fsGroup, or -1 if it has none. Unless `source` sets a mode, the directory gets 0777,
     or 1777 (like /tmp) with `is_sticky`. Raises: VolumeFailure, OSError.
     """
-    if source.medium not in ("", MEMORY):
-        raise VolumeFailure(f'emptyDir: medium "{source.medium}" is not supported: use "" or Memory')
+    if source.medium not in ("", MEMORY) and not has_huge_pages(source):
+        raise VolumeFailure(
+            f'emptyDir: medium "{source.medium}" is not supported: use "", Memory or HugePages'
+        )
     directory.mkdir(parents=True, exist_ok=True)
     mode = source.mode if source.HasField("mode") else _MODE | (stat.S_ISVTX if is_sticky else 0)
     if group >= 0:
         os.chown(directory, -1, group)
         mode |= _SET_GROUP_ID
     directory.chmod(mode)
+
+
+def has_huge_pages(source: core.EmptyDirVolumeSource) -> bool:
+    """Whether the volume is a hugetlbfs."""
+    return source.medium.partition("-")[0] == _HUGE_PAGES
+
+
+def huge_page_bytes(source: core.EmptyDirVolumeSource, pod: core.Pod) -> int:
+    """Returns the page size of a volume of huge pages, which the pod must have requested. Raises: VolumeFailure."""
+    sizes = set(huge_page_amounts(pod_amounts(pod.spec)))
+    if source.medium != _HUGE_PAGES:
+        try:
+            sizes &= {parse_quantity(source.medium.removeprefix(f"{_HUGE_PAGES}-")).value()}
+        except ValueError:
+            raise VolumeFailure(
+                f"medium {source.medium} has no valid page size, as in HugePages-2Mi"
+            ) from None
+    if not sizes:
+        raise VolumeFailure(
+            f"medium {source.medium} needs a request for such pages, as in hugepages-2Mi: 64Mi"
+        )
+    if len(sizes) > 1:
+        raise VolumeFailure(
+            "the pod requests huge pages of several sizes: name one, as in medium HugePages-2Mi"
+        )
+    return sizes.pop()
 
 
 def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFacts | None = None) -> int:

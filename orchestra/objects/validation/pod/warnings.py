@@ -42,7 +42,7 @@ _SUPPORTED_VOLUMES = (
     "nfs",
 )
 _SUPPORTED_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken", "clusterTrustBundle")
-_SUPPORTED_MEDIA = ("", "Memory")
+_SUPPORTED_MEDIA = ("", "Memory", "HugePages")
 # The size of the largest encoded spec for which `_has_warnings` caches its result.
 _CACHED_BYTES_MAX = 16 << 10
 # A port is compared with at most this many earlier ones of the same number and protocol, to limit the work.
@@ -140,7 +140,7 @@ def _volume_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
     yield from fractional_byte_warnings(
         claim.resources, f"{path}.ephemeral.volumeClaimTemplate.spec.resources"
     )
-    if source.emptyDir.medium not in _SUPPORTED_MEDIA:
+    if source.emptyDir.medium not in _SUPPORTED_MEDIA and not source.emptyDir.medium.startswith("HugePages-"):
         message = f'no node has the medium "{source.emptyDir.medium}": leave it out, or use Memory'
         yield Violation(f"{path}.emptyDir.medium", message)
     for index, part in enumerate(source.projected.sources):

@@ -15,6 +15,11 @@ def test_reserved_resources_are_not_allocatable() -> None:
         facts.allocatable(capacity, {"cpu": "5"})
 
 
+def test_huge_pages_are_not_allocatable_as_memory() -> None:
+    capacity = {"memory": "8Gi", "hugepages-2Mi": "512Mi", "hugepages-1Gi": "2Gi"}
+    assert facts.allocatable(capacity, {"memory": "512Mi"}) == capacity | {"memory": "5Gi"}
+
+
 @pytest.mark.parametrize(
     ("machine", "bits", "said"),
     [

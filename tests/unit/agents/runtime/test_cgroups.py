@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from orchestra_agent.runtime.spawner.control_groups import cgroupfs, huge_pages
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import preferred_versions
 from orchestra_agent.runtime.spawner.control_groups.cgroups import (
     Cgroups,
@@ -96,7 +97,9 @@ def test_v2_has_one_group(tmp_path: Path) -> None:
     assert (groups.version, groups.missing, groups.missing_controllers) == (2, "", [])
     groups.make("pod", {"memory": 0, "cpu_limit": 0})
     groups.limit("pod", {"memory": 0, "cpu_limit": 0})
-    groups.make("pod/main.1", {"cpu_request": 1000, "cpu_limit": 250, "memory": 4096})
+    groups.make_container(
+        "pod/main.1", {"cpu_request": 1000, "cpu_limit": 250, "memory": 4096}, (), as_docker=False
+    )
     run = tmp_path / "unified" / NODE / "pod" / "main.1"
     said = {name: (run / name).read_text() for name in V2_FILES}
     assert said["cpu.weight"] == str(weight_of(1024)) == "39"
@@ -107,6 +110,57 @@ def test_v2_has_one_group(tmp_path: Path) -> None:
     assert groups.kill("pod/main.1")
     assert (run / "cgroup.kill").read_text() == "1"
     assert groups.join_files("pod/main.1") == [f"{run}/cgroup.procs"]
+
+
+@pytest.mark.parametrize(("as_docker", "expected"), [(False, "1"), (True, "")])
+def test_an_oom_kill_ends_the_whole_container_unless_it_is_dockers(
+    tmp_path: Path, as_docker: bool, expected: str
+) -> None:
+    groups = Cgroups.create(TAG, second_version(tmp_path))
+    setting = tmp_path / "unified" / NODE / "pod" / "main.1" / "memory.oom.group"
+    groups.make_container("pod/main.1", {"memory": 0}, (), as_docker=as_docker)
+    assert setting.read_text() == expected
+    groups.limit("pod/main.1", {"memory": 8192})
+    assert setting.read_text() == expected
+
+
+@pytest.mark.parametrize(("as_docker", "unrequested"), [(False, "0"), (True, "")])
+def test_a_container_gets_only_the_huge_pages_that_it_requests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, as_docker: bool, unrequested: str
+) -> None:
+    for kibibytes, pages in ((64, 0), (2048, 8), (1 << 20, 1)):
+        pool = folder_with(tmp_path / "pools" / f"hugepages-{kibibytes}kB", ())
+        (pool / "nr_hugepages").write_text(f"{pages}\n")
+    monkeypatch.setattr(huge_pages, "POOLS", str(tmp_path / "pools"))
+    assert huge_pages.pools() == {2 << 20: 16 << 20, 1 << 30: 1 << 30}
+    groups = Cgroups.create(TAG, second_version(tmp_path))
+    files = ("hugetlb.2MB.max", "hugetlb.2MB.rsvd.max", "hugetlb.1GB.max", "hugetlb.1GB.rsvd.max")
+    pod = folder_with(tmp_path / "unified" / NODE / "pod", files)
+    run = folder_with(pod / "main.1", files)
+    groups.make_pod("pod", {}, [(2 << 20, 6 << 20)])
+    groups.make_container("pod/main.1", {}, [(2 << 20, 4 << 20)], as_docker=as_docker)
+    assert [(pod / name).read_text() for name in files] == ["6291456", "6291456", "", ""]
+    assert [(run / name).read_text() for name in files] == ["4194304", "4194304", unrequested, unrequested]
+    for parent in (pod, pod.parent, pod.parent.parent):
+        assert (parent / "cgroup.subtree_control").read_text().startswith("+hugetlb")
+
+
+def test_cached_files_do_not_block_a_lower_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    groups = Cgroups.create(TAG, second_version(tmp_path))
+    pod = folder_with(tmp_path / "unified" / NODE / "pod", ("memory.reclaim",))
+    (pod / "memory.stat").write_text(f"anon {10 << 20}\ninactive_file {60 << 20}\nactive_file {30 << 20}\n")
+
+    def current(path: str) -> int:
+        """Plays the kernel, which frees as much as it is asked to."""
+        reclaimed = int((pod / "memory.reclaim").read_text() or 0)
+        return (100 << 20) - reclaimed if path.endswith("memory.current") else 0
+
+    monkeypatch.setattr(cgroupfs, "read_number", current)
+    with pytest.raises(OSError, match="more memory is in use"):
+        groups.limit("pod", {"memory": 8 << 20})
+    assert not (pod / "memory.reclaim").read_text()
+    groups.limit("pod", {"memory": 20 << 20})
+    assert (pod / "memory.max").read_text() == str(20 << 20)
 
 
 def test_a_limit_below_current_memory_usage_is_refused(tmp_path: Path) -> None:

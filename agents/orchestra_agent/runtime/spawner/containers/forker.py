@@ -158,7 +158,7 @@ class Forker(Serializable):
         # "leased" marks a pod that must never run twice, such as a StatefulSet's. The spawner kills it if the
         # node is cut off from the control plane for too long, so that another node can safely replace it.
         sandbox.leased = request["leased"]
-        self.cgroups.make(sandbox.pod, request["limits"])
+        self.cgroups.make_pod(sandbox.pod, request["limits"], request["huge_pages"])
         if self.node_rootfs is None:
             return sandbox
         try:
@@ -166,6 +166,12 @@ class Forker(Serializable):
             for path, size in request["tmpfs"]:
                 options = f"mode=0777,size={size}" if size else "mode=0777"
                 syscalls.mount("orchestra", path, "tmpfs", syscalls.MS_NOSUID | syscalls.MS_NODEV, options)
+                sandbox.tmpfs.append(path)
+            for path, page_bytes in request["hugetlbfs"]:
+                options = f"mode=0777,pagesize={page_bytes}"
+                syscalls.mount(
+                    "orchestra", path, "hugetlbfs", syscalls.MS_NOSUID | syscalls.MS_NODEV, options
+                )
                 sandbox.tmpfs.append(path)
             name = str(self.next_tag())
             # The files are those that the agent generates for the pod, such as /etc/hosts.
@@ -280,7 +286,8 @@ class Forker(Serializable):
             preforked = self._start_preforked(sandbox, config, tag, streams.inner) if may_prefork else None
             if preforked is not None:
                 pid, status_fd, pause_pid = preforked
-            self.cgroups.make(group, config["limits"])
+            as_docker = config["docker"] is not None
+            self.cgroups.make_container(group, config["limits"], config["huge_pages"], as_docker=as_docker)
             if preforked is not None:
                 # Tells the preforked process that its cgroups exist now, so that it can join them.
                 self.preforked.join_groups()

@@ -37,7 +37,7 @@ class Sandbox(Serializable):
         # With shareProcessNamespace, descriptors of the PID namespace and of its pause process. Otherwise -1.
         self.pid_namespace = -1
         self.pause_pidfd = -1
-        # The mount points of the pod's emptyDir volumes with `medium: Memory`.
+        # The mount points of the pod's emptyDir volumes in memory: each is a tmpfs or a hugetlbfs.
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []

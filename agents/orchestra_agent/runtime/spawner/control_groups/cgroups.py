@@ -27,7 +27,7 @@ import errno
 import os
 from collections.abc import Iterable, Mapping, Sequence
 
-from orchestra_agent.runtime.spawner.control_groups import cgroup_fork, cgroupfs, device_rules
+from orchestra_agent.runtime.spawner.control_groups import cgroup_fork, cgroupfs, device_rules, huge_pages
 from orchestra_agent.runtime.spawner.control_groups.cgroup_view import Hierarchies
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
@@ -48,6 +48,8 @@ _DEFAULT_DEVICES = "default.rules"
 # The range of cpu.shares.
 _SHARES_MIN = 2
 _SHARES_MAX = 262_144
+# How much more memory is freed than a lower limit needs, because the container keeps running meanwhile.
+_RECLAIM_MARGIN_BYTES = 1 << 20
 
 
 def node_group(node_tag: int) -> str:
@@ -245,6 +247,34 @@ class Cgroups(Serializable):
         node = self._node_groups.get("" if self.version == 2 else controller, "")
         return f"{node}/{group}" if node and group else node
 
+    def make_pod(self, group: str, limits: LimitValues, huge_page_limits: Iterable[tuple[int, int]]) -> None:
+        """Creates a pod's cgroup. Each limit of huge pages is (a page's bytes, all bytes). Raises: OSError."""
+        self.make(group, limits)
+        self._limit_huge_pages(group, dict(huge_page_limits))
+
+    def make_container(
+        self, group: str, limits: LimitValues, huge_page_limits: Iterable[tuple[int, int]], *, as_docker: bool
+    ) -> None:
+        """Creates a container's cgroup as the kubelet would, or else as Docker would. Raises: OSError."""
+        self.make(group, limits)
+        if self.version != 2:
+            return
+        unrequested: dict[int, int] = {}
+        if not as_docker:
+            # The OOM killer kills all of the container's processes, even if it is the pod or the node that
+            # has run out of memory. Under Docker it kills one, which a database with a process per client
+            # survives.
+            cgroupfs.write_if_exists(f"{self._path('memory', group)}/memory.oom.group", "1")
+            # The pages of a pool are for the containers that have requested them.
+            unrequested = dict.fromkeys(huge_pages.pools(), 0)
+        self._limit_huge_pages(group, unrequested | dict(huge_page_limits))
+
+    def _limit_huge_pages(self, group: str, limits: Mapping[int, int]) -> None:
+        if self.version == 2 and limits:
+            node = self._path("", "")
+            pod = [f"{node}/{group.partition('/')[0]}"] if "/" in group else []
+            huge_pages.limit([os.path.dirname(node), node, *pod], f"{node}/{group}", limits)
+
     def make(self, group: str, limits: LimitValues) -> None:
         """Creates a cgroup with its limits. Raises: OSError."""
         for node in self._node_groups.values():
@@ -293,17 +323,13 @@ class Cgroups(Serializable):
             # passes the current memory limit, and that must not fail.
             before = cgroupfs.read_number(f"{path}/memory.max")
             is_lowered = limit and (not before or limit < before)
-            if is_lowered and cgroupfs.read_number(f"{path}/memory.current") > limit:
+            if is_lowered and not _reclaim_down_to(path, limit):
                 # The kernel would accept the limit, and kill processes at once.
                 raise OSError(errno.EBUSY, "more memory is in use")
             cgroupfs.write_if_exists(f"{path}/memory.max", str(limit or "max"))
             if group:
                 # A pod must not escape its limit by swapping. The node's cgroup may swap.
                 cgroupfs.write_if_exists(f"{path}/memory.swap.max", "0" if limit else "max")
-            if "/" in group:
-                # Only the group of a container has a "/". This makes the OOM killer kill all of its
-                # processes, because a container rarely keeps working after it has lost some.
-                cgroupfs.write_if_exists(f"{path}/memory.oom.group", "1")
             return
         with_swap = f"{path}/memory.memsw.limit_in_bytes"
         memory = f"{path}/memory.limit_in_bytes"
@@ -422,6 +448,26 @@ class Cgroups(Serializable):
             cgroupfs.remove(f"{node}/{group}" if group else node, seconds)
         self._share_devices.discard(group)
         self.hierarchies.remove(group, seconds)
+
+
+def _reclaim_down_to(path: str, limit: int) -> bool:
+    """Returns whether a cgroup v2 uses at most `limit` bytes, after dropping cached files if that is enough.
+
+    cgroup v1 does this by itself when its limit is lowered. Otherwise a container that has once read a large
+    file could never be given a lower limit.
+    """
+    excess = cgroupfs.read_number(f"{path}/memory.current") - limit
+    if excess <= 0:
+        return True
+    cached = sum(
+        cgroupfs.read_field(f"{path}/memory.stat", name) for name in ("inactive_file", "active_file")
+    )
+    if excess > cached:
+        return False
+    # Linux has this file since 5.19. The write fails if the kernel frees less than it was asked to.
+    with contextlib.suppress(OSError):
+        cgroupfs.write(f"{path}/memory.reclaim", str(excess + _RECLAIM_MARGIN_BYTES))
+    return cgroupfs.read_number(f"{path}/memory.current") <= limit
 
 
 def join(files: Iterable[str], oom_score: int) -> None:

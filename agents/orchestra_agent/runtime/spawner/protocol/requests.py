@@ -58,8 +58,12 @@ class OpenOptions(TypedDict):
     share_pids: bool
     # For each emptyDir with `medium: Memory`, its directory and its size in bytes (0 for no limit).
     tmpfs: Sequence[tuple[str, int]]
+    # For each emptyDir with `medium: HugePages`, its directory and the bytes of one page.
+    hugetlbfs: Sequence[tuple[str, int]]
     # The limits of the pod's cgroup.
     limits: LimitValues
+    # Its limits of huge pages: (the bytes of one page, the bytes of all pages of that size).
+    huge_pages: Sequence[tuple[int, int]]
     # Whether the pod is killed when the node's lease expires, after which it may run on another node.
     leased: bool
     # Files that every container of the pod sees, such as /etc/hosts: the text of each, by its path.
@@ -100,6 +104,8 @@ class StartOptions(TypedDict):
     scratch: str
     # The limits of the container's cgroup.
     limits: LimitValues
+    # Its limits of huge pages, as in `OpenOptions`.
+    huge_pages: Sequence[tuple[int, int]]
     # The value for /proc/self/oom_score_adj.
     oom_score: int
     # Whether stdin stays open for `attach`.
