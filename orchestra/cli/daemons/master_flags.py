@@ -161,9 +161,9 @@ FLAGS = (
     NODE_LEASE,
     Flag(
         "node-ping-timeout",
-        "How long a node's agent may take to answer a ping before this master closes its connection. Raise it "
-        "for very slow nodes or networks, at the price of noticing a dead node later. It never shortens the "
-        "automatic timeout, which is 2 to 5 seconds by the size of the cluster.",
+        "How long a node's agent may take to answer a ping before this master closes its connection. Raise "
+        "it for very slow nodes or networks, at the price of noticing a dead node later. It never shortens "
+        "the automatic timeout, which is 2 to 5 seconds by the size of the cluster.",
         type="duration",
         default=0.0,
     ),

@@ -74,7 +74,7 @@ def has_huge_pages(source: core.EmptyDirVolumeSource) -> bool:
 
 
 def huge_page_bytes(source: core.EmptyDirVolumeSource, pod: core.Pod) -> int:
-    """Returns the page size of a volume of huge pages, which the pod must have requested. Raises: VolumeFailure."""
+    """Returns the size of a volume's huge pages, which the pod must request. Raises: VolumeFailure."""
     sizes = set(huge_page_amounts(pod_amounts(pod.spec)))
     if source.medium != _HUGE_PAGES:
         try:

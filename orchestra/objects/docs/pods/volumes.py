@@ -46,7 +46,8 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     },
     "EmptyDirVolumeSource": {
         "": "An empty directory that is deleted with the pod.",
-        "medium": "With the value `Memory`, the files are kept in memory instead of on disk. With `HugePages` or `HugePages-SIZE`, they are in the huge pages that the pod requests.",
+        "medium": "With the value `Memory`, the files are kept in memory instead of on disk. With "
+        "`HugePages` or `HugePages-SIZE`, they are in the huge pages that the pod requests.",
         "mode": "The mode of the directory. Default 0777.",
         "sizeLimit": "The maximum total size of the files.",
     },

@@ -248,7 +248,7 @@ class Cgroups(Serializable):
         return f"{node}/{group}" if node and group else node
 
     def make_pod(self, group: str, limits: LimitValues, huge_page_limits: Iterable[tuple[int, int]]) -> None:
-        """Creates a pod's cgroup. Each limit of huge pages is (a page's bytes, all bytes). Raises: OSError."""
+        """Creates a pod's cgroup. Limits of huge pages are (page size, bytes). Raises: OSError."""
         self.make(group, limits)
         self._limit_huge_pages(group, dict(huge_page_limits))
 

@@ -1,4 +1,4 @@
-"""Finds the machine's pools of huge pages, and limits a cgroup's share of them with cgroup v2's hugetlb controller.
+"""Finds the machine's pools of huge pages, and limits a cgroup's share of them, with cgroup v2.
 
 The agent reports the pools as the node's capacity, such as `hugepages-2Mi`. `cgroups.py` sets the limits.
 
