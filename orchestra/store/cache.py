@@ -235,6 +235,10 @@ class ObjectCache(Generic[ObjectT_co]):
             return self._decode_and_keep(entry) if entry.obj is None else entry.obj
         return None
 
+    def index_values(self, index: str) -> Sequence[str]:
+        """Returns the values under which an index lists at least one object."""
+        return tuple(self._indexes[index].buckets)
+
     def count_by_index(self, index: str, value: str) -> int:
         """Returns how many objects an index lists under a value, without decoding them."""
         return len(self._indexes[index].buckets.get(value, ()))

@@ -28,6 +28,7 @@ from orchestra.control.controllers.custom_resources.definitions import (
     CleanupReconciler,
     DefinitionsReconciler,
 )
+from orchestra.control.controllers.devices.loader import DevicesLoader
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
@@ -121,6 +122,8 @@ class ControllerGroup:
         self._start_order = StartOrderLoader(context)
         # Likewise for CSI volumes.
         self.attach_detach = AttachDetachLoader(context)
+        # Likewise for ResourceClaims.
+        self._devices = DevicesLoader(context)
         # For scale to zero: the workloads that may be scaled to zero replicas while their Services are
         # unused, and the agents' reports about the use of those Services.
         self.scale_to_zero_index = ScaleToZeroIndex(
@@ -222,6 +225,8 @@ class ControllerGroup:
         supervisor.start("published-ports", self.published_ports.run)
         supervisor.start("attach-detach", self.attach_detach.run)
         supervisor.start("start-order", self._start_order.run)
+        supervisor.start("resource-claims", self._devices.run_claims)
+        supervisor.start("device-taints", self._devices.run_taint_eviction)
         # "sleep" is the task name of the controller that scales idle workloads to zero replicas.
         supervisor.start("sleep", self._run_scale_to_zero)
         for controller in self.controllers:

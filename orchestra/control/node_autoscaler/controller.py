@@ -69,7 +69,22 @@ _OWNER_KINDS: "Final[tuple[kinds.Kind[ScalableObject], ...]]" = (
     kinds.REPLICATION_CONTROLLER,
     kinds.STATEFUL_SET,
 )
-_WATCHED_KINDS: Final = (NODE, POD, kinds.DAEMON_SET, kinds.POD_DISRUPTION_BUDGET, kinds.PERSISTENT_VOLUME)
+_WATCHED_KINDS: Final = (
+    NODE,
+    POD,
+    kinds.DAEMON_SET,
+    kinds.POD_DISRUPTION_BUDGET,
+    kinds.PERSISTENT_VOLUME,
+    kinds.RESOURCE_SLICE,
+)
+# The kinds that decide which devices a pod's ResourceClaims can get.
+_DEVICE_KINDS: "Final[tuple[kinds.Kind, ...]]" = (
+    kinds.RESOURCE_SLICE,
+    kinds.DEVICE_CLASS,
+    kinds.DEVICE_TAINT_RULE,
+    kinds.RESOURCE_CLAIM,
+    kinds.RESOURCE_CLAIM_TEMPLATE,
+)
 # The pause before each round, so that pods which are created together result in one order.
 _GATHER_SECONDS: Final = 1.0
 # The longest wait between rounds while there is an open order, a back-off, or an idle or leaving node.
@@ -364,6 +379,7 @@ class NodeAutoscaler:
             # A pod that a NetworkPolicy selects needs a node that can enforce it, which not all nodes can.
             policies=informer_of(kinds.NETWORK_POLICY).list(),
             claims=self._new_pod_claims,
+            device_objects=lambda: [each for kind in _DEVICE_KINDS for each in informer_of(kind).list()],
         )
         busy_ns = 0
         slice_began_ns = began_ns

@@ -24,7 +24,7 @@ from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
 from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import name_of
+from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.traffic.selecting import PolicySelections
@@ -33,6 +33,7 @@ from orchestra.objects.workloads.replacements import is_daemon, owner_of
 from orchestra.pb import apps, core, networking, policy, storage
 
 if TYPE_CHECKING:
+    from orchestra.control.scheduling.devices.simulation import SimulatedDevices
     from orchestra.objects.kinds.families import ScalableObject
 
 
@@ -69,6 +70,8 @@ class ScalingInput:
     # Creates a `PodClaims`, which finds the nodes on which a pod can use its PersistentVolumeClaims. With
     # None, claims are ignored.
     claims: Callable[[ClusterView], PodClaims] | None = None
+    # Returns the objects of dynamic resource allocation. It is called only if a pod has ResourceClaims.
+    device_objects: Callable[[], Iterable[ApiObject]] = tuple
 
     def record(self, shape: NodeShape) -> ShapeRecord:
         """Returns the record of a shape, which is empty before its first order."""
@@ -133,6 +136,8 @@ class ClusterModel:
         # and such a pod needs one that can.
         self._selections = PolicySelections(cluster.policies)
         self._claims = cluster.claims(self.view) if cluster.claims else None
+        # The devices and their ResourceClaims. None unless a pod has such a claim.
+        self.devices: SimulatedDevices | None = None
 
     def fill(self) -> Iterator[None]:
         """Loads the nodes and their pods. It yields often, so that the caller can run other tasks."""
@@ -148,6 +153,10 @@ class ClusterModel:
                 nodes_of_shape.append(self.nodes[name])
             yield
         for pod in self._cluster.pods:
+            if pod.spec.resourceClaims and self.devices is None:
+                from orchestra.control.scheduling.devices import simulation
+
+                self.devices = simulation.SimulatedDevices(self._cluster.device_objects())
             encoded = pod.SerializeToString()
             # `owner_of` returns the ownerReference to the pod's controller. FINISHED has the phases Succeeded
             # and Failed.
@@ -184,7 +193,13 @@ class ClusterModel:
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:
             pod_shape = replace(pod_shape, volume_nodes=tuple(needs.nodes))
-        return pod_shape, needs.obstacle
+        if self.devices is None or not pod.spec.resourceClaims or needs.obstacle:
+            return pod_shape, needs.obstacle
+        of_devices = self.devices.needs(self.cycle, pod, pod_shape)
+        if of_devices.is_partial:
+            # A node that was not searched may fit, so that ordering another would be a waste.
+            return pod_shape, "the search for its devices takes too long"
+        return replace(pod_shape, volume_nodes=(*needs.nodes, *of_devices.nodes)), of_devices.obstacle
 
     def choose(self, pod: core.Pod) -> str | None:
         """Returns the node that the scheduler would choose for a pod, or None."""
@@ -199,6 +214,14 @@ class ClusterModel:
     def place(self, pod: core.Pod, node: str) -> None:
         """Places a pod on a node of the model."""
         self.view.place(pod.metadata.uid, node, shape_of(pod))
+        if self.devices is not None and pod.spec.resourceClaims:
+            self.devices.place(self.cycle, pod, node)
+
+    def release(self, pod: core.Pod) -> None:
+        """Takes a pod off its node, and frees its devices."""
+        self.view.release(pod.metadata.uid)
+        if self.devices is not None and pod.spec.resourceClaims:
+            self.devices.release(pod)
 
     def set_cordon(self, name: str, *, is_cordoned: bool) -> None:
         """Cordons or uncordons one of the cluster's existing nodes, in the model only."""

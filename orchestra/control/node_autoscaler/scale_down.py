@@ -194,10 +194,10 @@ class ScaleDownPlanner:
         name = name_of(node)
         pods = [pod for pod in self._movable(node) if not is_deleting(pod)]
         model.set_cordon(name, is_cordoned=True)
-        # `view` is the scheduler's record of the model's nodes and pods. `release` takes a pod off its node,
-        # and `choose` returns the node that the scheduler would pick for it.
+        checkpoint = 0 if model.devices is None else model.devices.checkpoint()
+        # `release` takes a pod off its node, and `choose` returns the node that the scheduler would pick.
         for pod in pods:
-            model.view.release(pod.metadata.uid)
+            model.release(pod)
         targets = set()
         for pod in pods:
             target = model.choose(pod)
@@ -206,6 +206,8 @@ class ScaleDownPlanner:
             if target is None or model.rejection_reason(pod, name) == "":
                 for each in pods:
                     model.place(each, name)
+                if model.devices is not None:
+                    model.devices.roll_back(checkpoint)
                 # Restoring the original Node undoes the cordon.
                 model.view.set_node(node)
                 return pod

@@ -49,6 +49,8 @@ class ScaleUpPlanner:
         self._draining = [name for name, node in model.nodes.items() if stage_of(node).name == DRAINING]
         # The names of all simulated nodes, oldest first.
         self._simulated: list[str] = []
+        # The DaemonSets' pods on each simulated node.
+        self._daemon_pods: dict[str, list[core.Pod]] = {}
         # The simulated nodes that this plan orders, each with the name of its shape.
         self._ordered: dict[str, str] = {}
         # By shape: the number of its nodes, including ordered nodes.
@@ -111,7 +113,8 @@ class ScaleUpPlanner:
                     node, why = self._new_node_for(pod)
                 if node is None:
                     self._plan.unplaceable.append((pod, why))
-                    if not obstacle:
+                    # Pods with equal requirements may still ask for different devices.
+                    if not obstacle and not pod.spec.resourceClaims:
                         self._failure_reasons[requirements] = why
         if node is not None:
             self._failure_reasons.clear()
@@ -195,7 +198,11 @@ class ScaleUpPlanner:
         # `view`, which is the scheduler's state of the nodes and their pods.
         node = shape.template(name, self._examples[shape.name])
         self._model.view.set_node(node)
+        example = self._examples[shape.name]
+        if self._model.devices is not None and example is not None:
+            self._model.devices.copy_node(name_of(example), name)
         self._simulated.append(name)
+        self._daemon_pods[name] = []
         for daemon in self._daemons:
             if daemon.may_start_on(node):
                 pod = daemon.pod_for(name)
@@ -203,14 +210,17 @@ class ScaleUpPlanner:
                 _default_requests(pod)
                 if not self._model.rejection_reason(pod, name):
                     self._model.place(pod, name)
+                    self._daemon_pods[name].append(pod)
         return name
 
     def _remove_last_simulated_node(self) -> None:
         name = self._simulated.pop()
         # Releasing a pod removes it from the scheduler's state.
-        for uid in list(self._model.view.pods_on(name)):
-            self._model.view.release(uid)
+        for pod in self._daemon_pods.pop(name):
+            self._model.release(pod)
         self._model.view.remove_node(name)
+        if self._model.devices is not None:
+            self._model.devices.remove_node(name)
 
 
 def _needs_node(pod: core.Pod) -> bool:

@@ -26,6 +26,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
@@ -68,6 +69,8 @@ from orchestra.store.storage_capacity import CapacityTracker
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
+    from orchestra.control.scheduling.device_claims import DeviceClaims
+    from orchestra.control.scheduling.devices.constraints import DeviceNeeds
     from orchestra.pb import networking
 
 # At most this many pods are scheduled in one round. The store commits their bindings together.
@@ -99,6 +102,8 @@ class _Attempt(NamedTuple):
     preemption: Preemption | None
     # If all nodes were filtered out and preemption does not help: the shape, with its volume constraints.
     rejected_shape: PodShape | None
+    # The constraints of the pod's ResourceClaims, or None if it has none.
+    devices: "DeviceNeeds | None"
 
 
 class Scheduler:
@@ -124,6 +129,8 @@ class Scheduler:
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         # Records an Event on each unschedulable pod, which names the node that comes closest to fitting it.
         self._nearest = NearestNodeReporter(self._pods, recorder, lambda: self._cache.cycle)
+        # Allocates ResourceClaims. None until the first pod has one.
+        self._devices: DeviceClaims | None = None
         self._reset()
         self._has_run = False
         for informer in (
@@ -156,6 +163,7 @@ class Scheduler:
     def release(self) -> None:
         """Frees the memory of the cache, after the scheduler has stopped."""
         self._reset()
+        self._devices = None
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
         """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could.
@@ -225,6 +233,8 @@ class Scheduler:
     def _start_over(self) -> None:
         """Replaces the cache after a crash, and marks all objects as dirty so that it is filled again."""
         self._reset()
+        if self._devices is not None:
+            self._devices.abandon_writes()
         for informer in (self._namespaces, self._nodes, self._pods):
             self._cache.dirty.update(((informer.kind.number, *key), None) for key in informer.all_keys())
 
@@ -253,6 +263,8 @@ class Scheduler:
         self._wake.clear()
         await self._apply_changes()
         self._cache.retry_after_changes()
+        if self._devices is not None:
+            self._devices.retry_waiting()
         if await self._schedule():
             self._wake.set()
         else:
@@ -303,6 +315,11 @@ class Scheduler:
             try:
                 if (pod := self._pods.get(namespace, name)) is None:
                     cache.dequeue(key)
+                elif pod.spec.resourceClaims and self._devices is None:
+                    self._queue.put_back(key)
+                    if not writes:
+                        await self._load_devices()
+                    break
                 elif not self._decide(key, pod, writes) or spent_ns > ROUND_NS:
                     break
             except DecisionPaused:
@@ -314,6 +331,14 @@ class Scheduler:
                 group.create_task(write())
         return is_due
 
+    async def _load_devices(self) -> None:
+        module = await import_in_thread("orchestra.control.scheduling.device_claims")
+        devices = module.DeviceClaims(
+            self._objects, self._informers, self._recorder, self._clock, lambda: self._cache, self._wake.set
+        )
+        await devices.load()
+        self._devices = devices
+
     def _decide(self, key: str, pod: core.Pod, writes: list[_Write]) -> bool:
         """Decides on a pod, and appends the resulting write to `writes`.
 
@@ -321,7 +346,7 @@ class Scheduler:
         """
         cache = self._cache
         uid = self._cache.uids[key]
-        node, needs, preemption, rejected_shape = self._place(key, uid, pod)
+        node, needs, preemption, rejected_shape, devices = self._place(key, uid, pod)
         # When room appears for a group of unschedulable pods, only its first pod is retried. If this was such
         # a pod and there is room for one more, the group's next pod is retried now.
         if (next_key := cache.unschedulable.attempt_finished(key)) is not None:
@@ -334,7 +359,10 @@ class Scheduler:
             self._nearest.enqueue(pod, rejected_shape, needs.obstacle)
         if node is not None and preemption is None and not needs.unbound:
             cache.assumed.add(uid)
-            writes.append(partial(self._binder.bind, pod, node))
+            bind: _Write = partial(self._binder.bind, pod, node)
+            if self._devices is not None and devices is not None:
+                bind = self._devices.reserve_before(bind, pod, devices, node)
+            writes.append(bind)
             return True
         # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
         # `cache.retry_after_changes` retries a pod once it fits a node. But its check does not cover volumes
@@ -348,6 +376,10 @@ class Scheduler:
         )
         now_ns = self._clock.monotonic_ns()
         self._queue.failed(key, now_ns, unschedulable=True, caller_retries=is_retried_by_cache)
+        if self._devices is not None and devices is not None:
+            writes += self._devices.writes_while_waiting(pod, devices, node, is_preempting=bool(preemption))
+            if devices.is_transient:
+                return True
         if uid in cache.preparing:
             return True
         cache.preparing.add(uid)
@@ -380,6 +412,14 @@ class Scheduler:
         node = None
         preemption = None
         rejected_shape = None
+        devices = None
+        if self._devices is not None and pod.spec.resourceClaims and not needs.obstacle:
+            with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
+                devices = self._devices.needs(
+                    pod, replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
+                )
+            needs.obstacle = devices.obstacle
+            needs.nodes += devices.nodes
         if not needs.obstacle:
             constrained = shape
             if needs.nodes or policy:
@@ -414,4 +454,4 @@ class Scheduler:
         if previous_name not in (None, node):
             # The pod has given up a reservation, which other pods may need.
             self._queue.retry_unschedulable(self._clock.monotonic_ns())
-        return _Attempt(node, needs, preemption, rejected_shape)
+        return _Attempt(node, needs, preemption, rejected_shape, devices)

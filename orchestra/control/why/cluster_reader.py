@@ -10,7 +10,7 @@ empty, and records it, so that the answer can state what it could not see. The *
 
 from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError
 from orchestra.client.revisions import Lister
@@ -23,6 +23,9 @@ from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.pb import core, meta
 from orchestra.pb import metrics_v1_pb2 as metrics
 
+if TYPE_CHECKING:
+    from orchestra.control.scheduling.devices.simulation import SimulatedDevices
+
 # The timeout for usage queries. It exceeds the four seconds that a master waits for the node agents
 # (Orchestra's kubelets) before it returns the usage of the nodes that have answered.
 _USAGE_TIMEOUT_SECONDS: Final = 6.0
@@ -34,6 +37,14 @@ _ESSENTIAL: Final = (
     kinds.PERSISTENT_VOLUME,
     kinds.STORAGE_CLASS,
 )
+# The same for pods with ResourceClaims.
+_ESSENTIAL_FOR_DEVICES: "Final[tuple[Kind, ...]]" = (
+    kinds.RESOURCE_SLICE,
+    kinds.DEVICE_CLASS,
+    kinds.RESOURCE_CLAIM,
+)
+# How often the search for a pod's devices is continued. Each attempt takes up to a tenth of a second.
+_DEVICE_ATTEMPTS: Final = 10
 
 
 class TooManyObjects(OrchestraError):
@@ -84,6 +95,8 @@ class ClusterReader:
         self.notes: dict[str, None] = {}
         # The simulation's model of claims, volumes and disk space. None until read_storage() is called.
         self.storage: ListedStorage | None = None
+        # The namespaces of the pods with ResourceClaims that the query is about.
+        self.device_namespaces: set[str] = set()
         self._limit = limit
         # By kind and namespace, where "" means all namespaces.
         self._lists: dict[tuple[Kind, str], list[Any]] = {}
@@ -156,6 +169,19 @@ class ClusterReader:
                     self.storage.add_claim(each)
         return self.storage
 
+    async def _read_devices(self) -> "SimulatedDevices | None":
+        """Returns the model of devices and ResourceClaims, or None if the user may not list all of them."""
+        from orchestra.control.scheduling.devices.simulation import SimulatedDevices
+
+        objects: list[ApiObject] = []
+        for kind in (*_ESSENTIAL_FOR_DEVICES, kinds.DEVICE_TAINT_RULE):
+            objects += await self.with_manifests(kind)
+        for namespace in sorted(self.device_namespaces):
+            objects += await self.with_manifests(kinds.RESOURCE_CLAIM_TEMPLATE, namespace)
+        if not all(map(self.may_list, _ESSENTIAL_FOR_DEVICES)):
+            return None
+        return SimulatedDevices(objects, _DEVICE_ATTEMPTS)
+
     async def snapshot(self, namespaces: Sequence[str]) -> ClusterSnapshot:
         """Returns the objects that the simulation needs for pods in the given namespaces.
 
@@ -187,6 +213,9 @@ class ClusterReader:
         # Without claims, volumes or StorageClasses, storage cannot be simulated.
         is_storage_hidden = bool(set(snapshot.hidden) - {"nodes", "pods"})
         snapshot.storage = None if is_storage_hidden else self.storage
+        if self.device_namespaces:
+            snapshot.devices = await self._read_devices()
+            snapshot.hidden += [kind.plural for kind in _ESSENTIAL_FOR_DEVICES if not self.may_list(kind)]
         return snapshot
 
     async def usages(self, namespace: str, labels: str, nodes: Sequence[str]) -> Usages:

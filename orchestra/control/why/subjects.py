@@ -57,7 +57,7 @@ if TYPE_CHECKING:
 
 # At most this many pods are drafted for a workload.
 DRAFTS_MAX: Final = 5000
-# A smaller limit for pods with PersistentVolumeClaims, whose volumes have to be checked against every node.
+# A smaller limit for pods with PersistentVolumeClaims or ResourceClaims, which are checked on every node.
 DRAFTS_WITH_CLAIMS_MAX: Final = 100
 # The kinds that can control a pod or a ReplicaSet, by name. A CronJob controls only Jobs.
 _BY_KIND: Final = {kind.kind: kind for kind in WORKLOADS if kind is not kinds.CRON_JOB}
@@ -100,6 +100,8 @@ class SubjectBuilder:
                         storage.add_claim(
                             stateful_set_claims.new_claim(stateful_set, template, pod.metadata.name)
                         )
+        if any(pod.spec.resourceClaims for pod in (*subject.waiting[:1], *subject.placed[:1])):
+            self._reader.device_namespaces.add(obj.metadata.namespace)
         # Flags such as --context, which the commands that the answer suggests have to repeat.
         flags = self._reader.access.cluster_flags
         return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
@@ -174,7 +176,8 @@ class SubjectBuilder:
     def _limit_drafts(self, numbers: Iterable[int], source: "ObjectWithSpec") -> list[int]:
         """Truncates the numbers of the missing pods to the limit of drafts, with a caveat if it drops any."""
         has_templates = kind_of(source) is kinds.STATEFUL_SET and source.spec.volumeClaimTemplates
-        has_claims = has_templates or claim_names(core.Pod(spec=spec_of(source)))
+        spec = spec_of(source)
+        has_claims = has_templates or spec.resourceClaims or claim_names(core.Pod(spec=spec))
         limit = DRAFTS_WITH_CLAIMS_MAX if has_claims else DRAFTS_MAX
         first_numbers = list(islice(numbers, limit + 1))
         if len(first_numbers) > limit:

@@ -88,10 +88,17 @@ class Environment:
     """The variables that expressions may use, with their types. Creating an Environment is cheap.
 
     A variable's name may have dots: `authorizer.requestResource`.
+
+    sized_variable: the variable whose type has the size limits for the estimate of an expression's cost.
+    has_bind: whether the macro `cel.bind` exists, which Kubernetes offers only to the selectors of devices.
     """
 
-    def __init__(self, variables: Mapping[str, CelType]) -> None:
+    def __init__(
+        self, variables: Mapping[str, CelType], *, sized_variable: str = "self", has_bind: bool = False
+    ) -> None:
         self.variables = variables
+        self._sized_variable = sized_variable
+        self._has_bind = has_bind
 
     def compile(self, expression: str) -> Program:
         """Parses and type-checks an expression, which typically takes 0.7 ms. Raises: CompileError."""
@@ -99,10 +106,12 @@ class Environment:
 
         try:
             tree = parser.parse(expression)
+            if self._has_bind:
+                parser.expand_binds(tree)
             # `literal_issues` finds mistakes in literals, such as an invalid regular expression.
             if issues := checker.check(tree, self.variables) or list(literals.literal_issues(tree)):
                 raise compile_error_at(expression, issues)
-            cost = estimator.estimate(tree, self.variables.get("self"))
+            cost = estimator.estimate(tree, self.variables.get(self._sized_variable))
             # The planner builds `plan.run`, the Python function that evaluates the syntax tree.
             plan = planner.plan(tree, self.variables)
         except RecursionError:

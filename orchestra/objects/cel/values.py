@@ -81,6 +81,10 @@ class MapView(Mapping[Any, Any]):
             raise KeyError(key)
         return value
 
+    def has_key(self, key: object) -> bool:
+        """CEL's `in`. A subclass overrides it if its `get` also has values for keys that the map lacks."""
+        return lookup(self, key) is not ABSENT
+
     def equals(self, run: EvalRun, other: Mapping[Any, Any]) -> bool:
         """CEL's `==`."""
         return equal_maps(run, self, other)

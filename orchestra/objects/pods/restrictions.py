@@ -51,8 +51,6 @@ def ignored_in_pod(spec: core.PodSpec) -> Iterator[tuple[str, str]]:
     """Yields the path within the spec, and a warning, for each pod-level field that has no effect."""
     if _has_selinux_label(spec.securityContext.seLinuxOptions):
         yield "securityContext.seLinuxOptions", _NO_SELINUX
-    if spec.resourceClaims:
-        yield "resourceClaims", "nothing allocates devices: the pod runs without them"
     # These are recent fields of Kubernetes. `schedulingGroup` names a group of pods to schedule together, and
     # `evictionResponders` lists the components that are asked to shut the pod down when it is evicted.
     if spec.HasField("schedulingGroup"):

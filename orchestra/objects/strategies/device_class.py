@@ -4,6 +4,9 @@ A DeviceClass is a category of devices that ResourceClaims can request (dynamic 
 class in `strategy.py` documents each attribute and hook of a strategy.
 """
 
+from collections.abc import Iterator
+
+from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
@@ -18,8 +21,7 @@ DOCS = {
     "DeviceClassSpec": {
         "": "The devices of the class, and their configuration.",
         "config": "Parameters for the devices' drivers.",
-        "extendedResourceName": "The name of an extended resource by which containers can also request "
-        "these devices.",
+        "extendedResourceName": "The name of an extended resource for these devices. Orchestra ignores it.",
         "selectors": "CEL expressions that a device must match.",
     },
 }
@@ -40,6 +42,22 @@ class DeviceClassStrategy(Strategy[resource.DeviceClass]):
         if obj.spec.HasField("extendedResourceName"):
             # This records an error unless the value has the syntax of a label key.
             errors.check("spec.extendedResourceName", obj.spec.extendedResourceName, names.qualified_name)
+
+    def validate_create(self, errors: FieldErrors, obj: resource.DeviceClass) -> None:
+        from orchestra.objects.validation.devices import compile_selectors
+
+        compile_selectors(errors, [("spec.selectors", obj.spec.selectors)])
+
+    def validate_update(
+        self, errors: FieldErrors, new: resource.DeviceClass, old: resource.DeviceClass
+    ) -> None:
+        if new.spec.selectors != old.spec.selectors:
+            self.validate_create(errors, new)
+
+    def warnings(self, obj: resource.DeviceClass) -> Iterator[Violation]:
+        if obj.spec.extendedResourceName:
+            why = "it is ignored: pods get these devices only through ResourceClaims"
+            yield Violation("spec.extendedResourceName", why)
 
 
 STRATEGY = DeviceClassStrategy()

@@ -4,6 +4,9 @@ A DeviceTaintRule adds a taint to devices of any driver (dynamic resource alloca
 `strategy.py` documents each attribute and hook of a strategy.
 """
 
+from collections.abc import Iterator
+
+from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
@@ -19,7 +22,8 @@ DOCS = {
     },
     "DeviceTaintRuleSpec": {
         "": "The devices and the taint.",
-        "deviceSelector": "Selects devices by driver, pool and name. Default: all devices.",
+        "deviceSelector": "Selects devices by driver, pool and name. An empty selector selects all "
+        "devices, and a missing one none.",
         "taint": "The taint.",
     },
 }
@@ -59,6 +63,10 @@ class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
         if selector.HasField("device"):
             errors.check("spec.deviceSelector.device", selector.device, names.dns_label)
         validate_taint(errors, obj.spec.taint, "spec.taint")
+
+    def warnings(self, obj: resource.DeviceTaintRule) -> Iterator[Violation]:
+        if not obj.spec.HasField("deviceSelector"):
+            yield Violation("spec.deviceSelector", "without it the rule taints no device: {} selects all")
 
 
 STRATEGY = DeviceTaintRuleStrategy()

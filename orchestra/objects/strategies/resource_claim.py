@@ -6,6 +6,7 @@ imports this module on demand, and reads `STRATEGY`.
 """
 
 from orchestra.objects.defaults import set_device_claim_defaults
+from orchestra.objects.devices import RESERVATIONS_MAX
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
@@ -25,7 +26,16 @@ DOCS = {
         "reservedFor": "The pods that can use the devices.",
     },
 }
-_RESERVED_FOR_ENTRIES_MAX = 256
+
+
+def _device_of(
+    item: resource.AllocatedDeviceStatus | resource.DeviceRequestAllocationResult,
+) -> tuple[str, str, str]:
+    return item.driver, item.pool, item.device
+
+
+def _allocated_devices(claim: resource.ResourceClaim) -> set[tuple[str, str, str]]:
+    return {_device_of(result) for result in claim.status.allocation.devices.results}
 
 
 class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
@@ -49,6 +59,17 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
 
         validate_claim_spec(errors, obj.spec, path="spec")
 
+    def validate_create(self, errors: FieldErrors, obj: resource.ResourceClaim) -> None:
+        from orchestra.objects.validation.devices import compile_claim_selectors
+
+        compile_claim_selectors(errors, obj.spec, path="spec")
+
+    def prepare_status_update(self, new: resource.ResourceClaim, old: resource.ResourceClaim) -> None:
+        """Drops the drivers' reports about the devices that the write deallocates."""
+        deallocated = _allocated_devices(old) - _allocated_devices(new)
+        for device in [each for each in new.status.devices if _device_of(each) in deallocated]:
+            new.status.devices.remove(device)
+
     def validate_update(
         self, errors: FieldErrors, new: resource.ResourceClaim, old: resource.ResourceClaim
     ) -> None:
@@ -59,9 +80,10 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
         self, errors: FieldErrors, new: resource.ResourceClaim, old: resource.ResourceClaim
     ) -> None:
         """Checks the status. An allocation can be added or removed, but not replaced in one write."""
+        from orchestra.objects.validation.devices import validate_allocation, validate_device_status
+
         status = new.status
-        if len(status.reservedFor) > _RESERVED_FOR_ENTRIES_MAX:
-            errors.too_many("status.reservedFor", len(status.reservedFor), _RESERVED_FOR_ENTRIES_MAX)
+        errors.max_items("status.reservedFor", len(status.reservedFor), RESERVATIONS_MAX)
         seen = set[str]()
         for index, consumer in enumerate(status.reservedFor):
             path = f"status.reservedFor[{index}]"
@@ -72,16 +94,25 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
             errors.unique(f"{path}.uid", consumer.uid, seen)
         if status.reservedFor and not status.HasField("allocation"):
             errors.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
+        if new.metadata.HasField("deletionTimestamp") and seen - {
+            each.uid for each in old.status.reservedFor
+        }:
+            why = "new entries may not be added while `deletionTimestamp` is set"
+            errors.lenient.forbidden("status.reservedFor", why)
         was_allocated = old.status.HasField("allocation")
         is_allocated = status.HasField("allocation")
         if was_allocated and is_allocated and status.allocation != old.status.allocation:
             errors.immutable("status.allocation", status.allocation)
-        allocated = {(each.driver, each.pool, each.device) for each in status.allocation.devices.results}
+        if is_allocated and not was_allocated:
+            validate_allocation(errors.lenient, new)
+        allocated = _allocated_devices(new)
+        reported = set[str]()
         for index, device in enumerate(status.devices):
-            if (device.driver, device.pool, device.device) not in allocated:
-                errors.invalid(
-                    f"status.devices[{index}]", device.device, "must be an allocated device in the claim"
-                )
+            path = f"status.devices[{index}]"
+            if _device_of(device) not in allocated:
+                errors.invalid(path, device.device, "must be an allocated device in the claim")
+            errors.lenient.unique(path, "/".join((*_device_of(device), device.shareID)).rstrip("/"), reported)
+            validate_device_status(errors.lenient, device, path)
 
     def table_row(self, obj: resource.ResourceClaim, now_ns: int) -> list[str]:
         is_deleted = obj.metadata.HasField("deletionTimestamp")

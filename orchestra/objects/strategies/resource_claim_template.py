@@ -38,6 +38,11 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
         validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 
+    def validate_create(self, errors: FieldErrors, obj: resource.ResourceClaimTemplate) -> None:
+        from orchestra.objects.validation.devices import compile_claim_selectors
+
+        compile_claim_selectors(errors, obj.spec.spec, "spec.spec")
+
     def validate_update(
         self, errors: FieldErrors, new: resource.ResourceClaimTemplate, old: resource.ResourceClaimTemplate
     ) -> None:

@@ -10,9 +10,13 @@ API accepts such a write with a warning, because release 0.4.0 accepted it.
 `errors.check_if_set` applies one to the named field of a message, unless that field is unset.
 """
 
+from collections.abc import Iterator
+
+from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 
@@ -37,11 +41,49 @@ _DEVICES_MAX = 128
 _NODE_SELECTION_FIELDS = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
 
 
+def _validate_device_nodes(
+    errors: FieldErrors, device: resource.Device, path: str, *, is_per_device: bool
+) -> None:
+    """Checks that a device names its nodes if, and only if, its slice has perDeviceNodeSelection."""
+    from orchestra.objects.validation.pod.affinity import validate_node_selector
+
+    count = sum((bool(device.nodeName), device.HasField("nodeSelector"), device.allNodes))
+    fields = "`nodeName`, `nodeSelector`, or `allNodes`"
+    if is_per_device and count != 1:
+        errors.required(path, f"exactly one of {fields} is required when `perDeviceNodeSelection` is set")
+    elif count and not is_per_device:
+        errors.forbidden(path, f"{fields} can only be set if `perDeviceNodeSelection` is set")
+    if device.HasField("nodeSelector"):
+        validate_node_selector(errors, device.nodeSelector, f"{path}.nodeSelector")
+
+
 class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
     """The strategy for ResourceSlices. The driver, the pool's name and nodeName are immutable."""
 
     columns = ("NAME", "NODE", "DRIVER", "POOL", "AGE")
     docs = DOCS
+
+    def prepare_create(self, obj: resource.ResourceSlice, now_ns: int) -> None:
+        self.prepare_update(obj, resource.ResourceSlice(), now_ns)
+
+    def prepare_update(self, new: resource.ResourceSlice, old: resource.ResourceSlice, now_ns: int) -> None:
+        """Defaults the timeAdded of taints, from which tolerationSeconds count. A known taint keeps its."""
+        added = {
+            (device.name, taint.key, taint.value, taint.effect): taint.timeAdded
+            for device in old.spec.devices
+            for taint in device.taints
+            if taint.HasField("timeAdded")
+        }
+        for device in new.spec.devices:
+            for taint in device.taints:
+                if not taint.HasField("timeAdded"):
+                    key = device.name, taint.key, taint.value, taint.effect
+                    taint.timeAdded.CopyFrom(added.get(key, time_from_ns(now_ns)))
+
+    def warnings(self, obj: resource.ResourceSlice) -> Iterator[Violation]:
+        from orchestra.objects.validation.devices import slice_warnings
+
+        return slice_warnings(obj.spec)
 
     def validate(self, errors: FieldErrors, obj: resource.ResourceSlice) -> None:
         from orchestra.objects.validation.devices import validate_device, validate_driver, validate_taint
@@ -82,6 +124,7 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
             if errors.check(f"{path}.name", device.name, names.dns_label):
                 errors.unique(f"{path}.name", device.name, seen)
             validate_device(errors.lenient, device, path)
+            _validate_device_nodes(errors.lenient, device, path, is_per_device=spec.perDeviceNodeSelection)
             for number, taint in enumerate(device.taints):
                 validate_taint(errors, taint, f"{path}.taints[{number}]")
 

@@ -10,12 +10,19 @@ or None for a valid value. `errors.check` runs one, and returns whether the valu
 API, such an error fails the write. Over Orchestra's own gRPC API it only warns, so old manifests still work.
 """
 
+import ipaddress
+import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+from orchestra.base.errors import Violation
 from orchestra.objects import names
+from orchestra.objects.devices import CLAIM_DEVICES_MAX
+from orchestra.objects.inline_validation import IS_INLINE, TooSlowForInline
+from orchestra.objects.validation.metadata import validate_conditions
+from orchestra.objects.validation.pod.affinity import validate_node_selector
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.pb import resource
+from orchestra.pb import meta, resource
 
 # The most requests in a claim. It is also the limit on constraints, configurations and selectors.
 _REQUESTS_MAX = 32
@@ -26,6 +33,10 @@ _EXPRESSION_BYTES_MAX = 10 * 1024
 _ATTRIBUTES_MAX = 32
 # The longest string or version in a device's attribute.
 _VALUE_LENGTH_MAX = 64
+# The most tolerations of a request, conditions of an allocated device, and addresses of a network device.
+_TOLERATIONS_MAX = 16
+_CONDITIONS_MAX = 8
+_ADDRESSES_MAX = 16
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,31}")
 _VERSION = re.compile(r"(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?")
 # The effects of a device taint. "None" is a valid effect, unlike for a node's taint.
@@ -105,6 +116,7 @@ def _validate_device_selection(
 ) -> None:
     errors.check_required(f"{path}.deviceClassName", request.deviceClassName, names.dns_subdomain)
     validate_selectors(errors, request.selectors, f"{path}.selectors")
+    _validate_tolerations(errors.lenient, request.tolerations, f"{path}.tolerations")
     if not errors.one_of(
         f"{path}.allocationMode", request.allocationMode, ("All", "ExactCount"), optional=False
     ):
@@ -113,6 +125,62 @@ def _validate_device_selection(
         errors.invalid(f"{path}.count", request.count, "must not be specified when allocationMode is 'All'")
     elif request.allocationMode == "ExactCount" and request.count <= 0:
         errors.invalid(f"{path}.count", request.count, "must be greater than zero")
+
+
+def _validate_tolerations(
+    errors: FieldErrors, tolerations: Sequence[resource.DeviceToleration], path: str
+) -> None:
+    errors.max_items(path, len(tolerations), _TOLERATIONS_MAX)
+    for index, toleration in enumerate(tolerations):
+        item_path = f"{path}[{index}]"
+        if toleration.key:
+            errors.check(f"{item_path}.key", toleration.key, names.qualified_name)
+        errors.one_of(f"{item_path}.operator", toleration.operator, ("Equal", "Exists"))
+        if toleration.operator == "Exists" and toleration.value:
+            errors.invalid(f"{item_path}.value", toleration.value, "must be empty for operator `Exists`")
+        errors.one_of(f"{item_path}.effect", toleration.effect, _EFFECTS)
+
+
+def compile_claim_selectors(errors: FieldErrors, spec: resource.ResourceClaimSpec, path: str) -> None:
+    """Checks that the CEL selectors of a new claim or template compile."""
+    lists: dict[str, Sequence[resource.DeviceSelector]] = {}
+    for index, request in enumerate(spec.devices.requests):
+        request_path = f"{path}.devices.requests[{index}]"
+        lists[f"{request_path}.exactly.selectors"] = request.exactly.selectors
+        for number, subrequest in enumerate(request.firstAvailable):
+            lists[f"{request_path}.firstAvailable[{number}].selectors"] = subrequest.selectors
+    compile_selectors(errors, lists.items())
+
+
+def compile_selectors(
+    errors: FieldErrors, lists: Iterable[tuple[str, Sequence[resource.DeviceSelector]]]
+) -> None:
+    """Checks that CEL selectors compile. `lists` has the path of each list of selectors, and the list.
+
+    Call it only for new selectors: a stored object whose selector is invalid must still be able to change.
+    """
+    expressions = {
+        f"{path}[{index}].cel.expression": selector.cel.expression
+        for path, selectors in lists
+        for index, selector in enumerate(selectors)
+        if 0 < len(selector.cel.expression.encode()) <= _EXPRESSION_BYTES_MAX
+    }
+    if not expressions or not errors.compiles:
+        return
+    if IS_INLINE.get():
+        raise TooSlowForInline
+    from orchestra.objects.cel import CALL_COST_MAX
+    from orchestra.objects.devices.selectors import EXPRESSIONS_MAX, compile_selector
+
+    if len(set(expressions.values())) > EXPRESSIONS_MAX:
+        errors.lenient.forbidden("spec", f"may have at most {EXPRESSIONS_MAX} different CEL expressions")
+        return
+    for path, expression in expressions.items():
+        program = compile_selector(expression)
+        if isinstance(program, str):
+            errors.lenient.invalid(path, expression, program)
+        elif program.estimated_cost > CALL_COST_MAX:
+            errors.lenient.forbidden(path, "too complex, exceeds cost limit")
 
 
 def validate_selectors(errors: FieldErrors, selectors: Sequence[resource.DeviceSelector], path: str) -> None:
@@ -135,8 +203,82 @@ def validate_configuration(errors: FieldErrors, config: resource.DeviceConfigura
     validate_driver(errors, f"{path}.opaque.driver", config.opaque.driver)
     if not config.opaque.HasField("parameters"):
         errors.required(f"{path}.opaque.parameters")
-    elif len(config.opaque.parameters.raw) > _EXPRESSION_BYTES_MAX:
-        errors.lenient.too_long(f"{path}.opaque.parameters", _EXPRESSION_BYTES_MAX)
+    else:
+        _validate_json_object(errors.lenient, config.opaque.parameters, f"{path}.opaque.parameters")
+
+
+def _validate_json_object(errors: FieldErrors, data: meta.RawExtension, path: str) -> None:
+    if len(data.raw) > _EXPRESSION_BYTES_MAX:
+        errors.too_long(path, _EXPRESSION_BYTES_MAX)
+        return
+    try:
+        is_object = isinstance(json.loads(data.raw), dict)
+    except (ValueError, RecursionError):
+        is_object = False
+    if not is_object:
+        errors.invalid(path, "<value omitted>", "must be a valid JSON object")
+
+
+def validate_allocation(errors: FieldErrors, claim: resource.ResourceClaim) -> None:
+    """Checks a claim's new status.allocation."""
+    allocation = claim.status.allocation
+    path = "status.allocation.devices"
+    request_names = set[str]()
+    for request in claim.spec.devices.requests:
+        request_names |= {request.name, *(f"{request.name}/{each.name}" for each in request.firstAvailable)}
+    errors.max_items(f"{path}.results", len(allocation.devices.results), CLAIM_DEVICES_MAX)
+    for index, result in enumerate(allocation.devices.results):
+        item_path = f"{path}.results[{index}]"
+        if result.request not in request_names:
+            errors.invalid(f"{item_path}.request", result.request, _UNKNOWN_REQUEST_ERROR)
+        validate_driver(errors, f"{item_path}.driver", result.driver)
+        errors.require_fields(item_path, result, "pool")
+        errors.check_required(f"{item_path}.device", result.device, names.dns_label)
+    for index, config in enumerate(allocation.devices.config):
+        item_path = f"{path}.config[{index}]"
+        errors.one_of(f"{item_path}.source", config.source, ("FromClaim", "FromClass"), optional=False)
+        _validate_request_references(errors, config.requests, request_names, item_path)
+        validate_configuration(errors, config.deviceConfiguration, item_path)
+    if allocation.HasField("nodeSelector"):
+        validate_node_selector(errors, allocation.nodeSelector, "status.allocation.nodeSelector")
+
+
+def validate_device_status(errors: FieldErrors, device: resource.AllocatedDeviceStatus, path: str) -> None:
+    """Checks what a driver reports about an allocated device."""
+    errors.max_items(f"{path}.conditions", len(device.conditions), _CONDITIONS_MAX)
+    validate_conditions(errors, device.conditions, f"{path}.conditions")
+    if device.data.raw:
+        _validate_json_object(errors, device.data, f"{path}.data")
+    network = device.networkData
+    for field, limit in (("interfaceName", 256), ("hardwareAddress", 128)):
+        if len(getattr(network, field).encode()) > limit:
+            errors.too_long(f"{path}.networkData.{field}", limit)
+    errors.max_items(f"{path}.networkData.ips", len(network.ips), _ADDRESSES_MAX)
+    seen = set[str]()
+    for index, address in enumerate(network.ips):
+        if errors.check(f"{path}.networkData.ips[{index}]", address, _interface_address_problem):
+            errors.unique(f"{path}.networkData.ips[{index}]", address, seen)
+
+
+def _interface_address_problem(text: str) -> str | None:
+    problem = "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)"
+    try:
+        ipaddress.ip_interface(text)
+    except ValueError:
+        return problem
+    return None if text.partition("/")[2].isdigit() else problem
+
+
+def slice_warnings(spec: resource.ResourceSliceSpec) -> Iterator[Violation]:
+    """Yields a warning for each alpha feature of Kubernetes that a slice uses, and that Orchestra lacks."""
+    for field, warning in (
+        ("allowMultipleAllocations", "it is ignored: the device is given to one claim at a time"),
+        ("bindingConditions", "they are not supported: the device is never allocated"),
+        ("nodeAllocatableResources", "it is ignored: the device takes nothing of the node's resources"),
+    ):
+        index = next((index for index, device in enumerate(spec.devices) if getattr(device, field)), None)
+        if index is not None:
+            yield Violation(f"spec.devices[{index}].{field}", warning)
 
 
 def validate_driver(errors: FieldErrors, path: str, name: str) -> None:
@@ -153,6 +295,8 @@ def validate_device(errors: FieldErrors, device: resource.Device, path: str) -> 
     for field in ("attributes", "capacity"):
         for name in sorted(getattr(device, field)):
             errors.check(f"{path}.{field}[{name}]", name, _attribute_name_problem)
+    for name, capacity in sorted(device.capacity.items()):
+        errors.quantity(f"{path}.capacity[{name}].value", capacity.value.string)
     for name, attribute in sorted(device.attributes.items()):
         attribute_path = f"{path}.attributes[{name}]"
         set_fields = attribute.ListFields()

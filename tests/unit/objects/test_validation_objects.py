@@ -79,6 +79,7 @@ def test_valid_objects_have_no_violations(what: str) -> None:
 
 
 SPEC = "spec"
+EXPRESSION = "spec.selectors[0].cel.expression"
 
 
 @pytest.mark.parametrize(
@@ -138,6 +139,20 @@ SPEC = "spec"
             {SPEC: {"devices": {"requests": [{**CAMERA, "exactly": {"deviceClassName": "a", "count": -1}}]}}},
             "spec.devices.requests[0].exactly.count",
             "must be greater than zero",
+        ),
+        *(
+            ("devices", {SPEC: {"selectors": [{"cel": {"expression": text}}]}}, EXPRESSION, said)
+            for text, said in (
+                ("device.drive == 'a'", "compilation failed: ERROR: <input>:1:7: undefined field 'drive'"),
+                ("device.driver", "must evaluate to bool or the unknown type, not string"),
+                ("device.attributes.all(a, " * 4 + "a == 'b'))))", "too complex, exceeds cost limit"),
+            )
+        ),
+        (
+            "slice",
+            {SPEC: {"devices": [{"name": "a", "allNodes": True}]}},
+            "spec.devices[0]",
+            "can only be set",
         ),
         ("slice", {SPEC: {"nodeName": None}}, "spec", "is required"),
         ("slice", {SPEC: {"allNodes": True}}, "spec", "multiple fields are set"),
@@ -227,3 +242,26 @@ def test_device_taint_gets_time_added() -> None:
     assert (
         prepare_update(same, old, subresource="", now_ns=2 * 10**18).spec.taint.timeAdded.seconds == 2 * 10**9
     )
+
+
+def test_a_stored_selector_that_does_not_compile_blocks_no_other_change() -> None:
+    broken = {SPEC: {"selectors": [{"cel": {"expression": "("}}]}}
+    assert validate_update(made("devices", broken), made("devices")) != []
+    assert validate_update(made("devices", broken), made("devices", broken)) == []
+
+
+@pytest.mark.parametrize(
+    ("request_name", "address", "path"),
+    [
+        ("cam", "10.9.8.7/24", ""),
+        ("other", "10.9.8.7/24", "status.allocation.devices.results[0].request"),
+        ("cam", "10.9.8.7", "status.devices[0].networkData.ips[0]"),
+    ],
+)
+def test_the_status_of_a_resource_claim(request_name: str, address: str, path: str) -> None:
+    new = made("request")
+    device = {"driver": "a.b", "pool": "p", "device": "d"}
+    new.status.allocation.devices.results.add(request=request_name, **device)
+    new.status.devices.add(networkData={"ips": [address]}, **device)
+    found = validate_status_update(new, made("request"))
+    assert [violation.path for violation in found] == ([path] if path else [])

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import field, replace
 from functools import partial
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
@@ -25,6 +25,9 @@ from orchestra.objects.quantity import ZERO
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, networking, policy
+
+if TYPE_CHECKING:
+    from orchestra.control.scheduling.devices.simulation import SimulatedDevices
 
 # A quota stops counting a terminating pod once its grace period is over. The simulation passes this as the
 # current time, so that no grace period is over and all terminating pods count.
@@ -77,6 +80,8 @@ class ClusterSnapshot:
     limit_ranges: Sequence[core.LimitRange] = ()
     # None if the pods to be scheduled have no claims, or if the user may not list the storage objects.
     storage: SimulatedStorage | None = None
+    # Likewise for ResourceClaims and the devices that they can get.
+    devices: "SimulatedDevices | None" = None
     # The resources that the user may not list, such as "nodes". If there are any, the snapshot is incomplete.
     hidden: list[str] = field(default_factory=list)
 
@@ -141,10 +146,15 @@ class SimulatedCluster:
         """Returns the shape of a pending pod, and why its claims allow no node at all (or "")."""
         selecting_policy_name = self._selections.first_of(pod)
         shape = shape_of(pod, selecting_policy_name)
-        if self.snapshot.storage is None or not claim_names(pod):
-            return shape, ""
-        obstacle, node_constraints = self.snapshot.storage.needs(self.view, pod)
-        return replace(shape, volume_nodes=tuple(node_constraints)), obstacle
+        obstacle = ""
+        if self.snapshot.storage is not None and claim_names(pod):
+            obstacle, node_constraints = self.snapshot.storage.needs(self.view, pod)
+            shape = replace(shape, volume_nodes=tuple(node_constraints))
+        if self.snapshot.devices is not None and pod.spec.resourceClaims and not obstacle:
+            needs = self.snapshot.devices.needs(self.cycle, pod, shape)
+            obstacle = needs.obstacle
+            shape = replace(shape, volume_nodes=(*shape.volume_nodes, *needs.nodes))
+        return shape, obstacle
 
     def admission_refusal(self, pod: core.Pod) -> str:
         """Returns why a LimitRange or a quota refuses a new or changed pod, or ""."""
@@ -169,6 +179,13 @@ class SimulatedCluster:
             _quota_usage_after(quota, _quota_usage_after(quota, used, old, -1), pod, 1)
             for quota, used in zip(self.snapshot.quotas, self._quota_usage, strict=True)
         ]
+        devices = self.snapshot.devices
+        if devices is not None and node != self.view.node_of(uid):
+            self._undo.callback(devices.roll_back, devices.checkpoint())
+            if old is not None and old.spec.resourceClaims:
+                devices.release(old)
+            if pod is not None and pod.spec.resourceClaims and node in self.nodes:
+                devices.place(self.cycle, pod, node)
         self._put(uid, pod, node)
 
     def _put(self, uid: str, pod: core.Pod | None, node: str) -> None:

@@ -148,7 +148,10 @@ def _movable_pods(
 
 
 def _must_stay(pod: core.Pod) -> bool:
-    """Whether a pod has local data or persistent volumes, or has opted out by annotation."""
+    """Whether a pod has local data, persistent volumes or ResourceClaims, or has opted out."""
+    if pod.spec.resourceClaims:
+        # The plan does not know which other nodes have free devices.
+        return True
     sources = (volume.volumeSource for volume in pod.spec.volumes)
     has_data = any(each.HasField("emptyDir") or each.HasField("hostPath") for each in sources)
     return has_data or bool(claim_names(pod)) or pod.metadata.annotations.get(ANNOTATION) == "false"

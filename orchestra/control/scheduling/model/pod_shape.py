@@ -90,8 +90,8 @@ class PodShape:
     policy: str = ""
     # The container images. Nodes that already have them score higher.
     images: tuple[str, ...] = ()
-    # The constraints from the pod's PersistentVolumeClaims, each as (names of the allowed nodes, rejection
-    # reason for all other nodes). `shape_of` leaves this empty, and the caller fills it in.
+    # The constraints from the pod's PersistentVolumeClaims and ResourceClaims, each as (names of the allowed
+    # nodes, rejection reason for all other nodes). `shape_of` leaves this empty, and the caller fills it in.
     volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
     # The node affinity, serialized so that it can be hashed.
     affinity_bytes: bytes = b""

@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from orchestra.base.varint import read_varint
 from orchestra.objects.cel.compiler.chains import Span, find_pieces
-from orchestra.objects.cel.compiler.tree import ExprNode
+from orchestra.objects.cel.compiler.tree import UNUSED_VARIABLE, ExprNode
 from orchestra.objects.cel.errors import CompileError
 from orchestra.objects.cel.values import Uint, utf8
 
@@ -64,6 +64,21 @@ def parse(text: str) -> ExprNode:
         if len(spans) > _PIECES_MAX:
             raise CompileError(_TOO_DEEP) from None
     return _Reader(text, spans).read((0, len(text)), depth=0)
+
+
+def expand_binds(tree: ExprNode) -> None:
+    """Replaces each `cel.bind(name, value, result)` in a tree with a fold that only defines the variable."""
+    for node in tree.walk():
+        if not (node.is_call("bind") and node.value and len(node.args) == 4):
+            continue
+        namespace, variable, value, result = node.args
+        if (namespace.kind, namespace.name, variable.kind) == ("ident", "cel", "ident"):
+            no_items = ExprNode("list", node.offset, value=set())
+            never = ExprNode("const", node.offset, value=False)
+            node.kind = "fold"
+            node.name = variable.name
+            node.value = (UNUSED_VARIABLE,)
+            node.args = [no_items, value, never, variable, result]
 
 
 class _TooDeep(CompileError):

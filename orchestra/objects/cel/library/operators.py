@@ -43,6 +43,7 @@ from orchestra.objects.cel.values import (
     NUMBER_KINDS,
     Duration,
     ListView,
+    MapView,
     Optional,
     Timestamp,
     Uint,
@@ -176,6 +177,12 @@ def _charged_lookup(run: EvalRun, entries: Mapping[Any, Any], key: Any) -> Any:
     return lookup(entries, key)
 
 
+def _has_key(run: EvalRun, key: object, entries: Mapping[Any, Any]) -> bool:
+    if _charged_lookup(run, entries, key) is ABSENT:
+        return False
+    return not isinstance(entries, MapView) or entries.has_key(key)
+
+
 def _optional_element(run: EvalRun, container: Any, key: Any) -> Any:
     """Implements `container[?key]`: returns the element as an optional, which is empty if it is missing."""
     return get_element(run, Optional(container), key)
@@ -284,9 +291,7 @@ def _containers() -> Iterator[Overload]:
         lambda run, value, values: contains(run, values, value),
         lambda _, values: len(values),
     )
-    yield function(
-        "@in", (A, entries), BOOL, lambda run, key, mapping: _charged_lookup(run, mapping, key) is not ABSENT
-    )
+    yield function("@in", (A, entries), BOOL, _has_key)
     for sized in (STRING, BYTES, items, entries):
         for declare in (function, method):
             yield declare("size", (sized,), INT, lambda _, value: len(value))

@@ -67,7 +67,8 @@ class Semver(Opaque):
     prerelease: tuple[tuple[bool, int | str], ...]
 
 
-def _parse_quantity(text: str) -> QuantityValue:
+def parse_cel_quantity(text: str) -> QuantityValue:
+    """Parses a quantity. Raises: ValueError."""
     # `parse_quantity` has an LRU cache, which must not keep huge strings in memory. So a longer text is cut
     # to one character above the limit, where `parse_quantity` still refuses it.
     nanos = quantity.parse_quantity(text[: quantity.LENGTH_MAX + 1]).nanos
@@ -92,7 +93,7 @@ def _as_float(_: EvalRun, amount: QuantityValue) -> float:
         return float("inf") if amount.nanos > 0 else float("-inf")
 
 
-def _parse_semver(text: str, normalize: bool = False) -> Semver:
+def parse_semver(text: str, normalize: bool = False) -> Semver:
     """Parses a version. `normalize` accepts a `v` prefix, leading zeros, and a missing minor or patch."""
     written = text[: _VERSION_LENGTH_MAX + 1]
     if normalize:
@@ -135,8 +136,8 @@ def _comparisons() -> Iterator[Overload]:
 # and `as_cel_predicate` into a test of whether a text parses.
 OVERLOADS: Final = (
     *_comparisons(),
-    function("quantity", (STRING,), QUANTITY, as_cel_parser(_parse_quantity), first_argument_scan_cost),
-    function("isQuantity", (STRING,), BOOL, as_cel_predicate(_parse_quantity), first_argument_scan_cost),
+    function("quantity", (STRING,), QUANTITY, as_cel_parser(parse_cel_quantity), first_argument_scan_cost),
+    function("isQuantity", (STRING,), BOOL, as_cel_predicate(parse_cel_quantity), first_argument_scan_cost),
     function("sign", (QUANTITY,), INT, lambda _, amount: _compare(amount.nanos, 0)),
     method("isInteger", (QUANTITY,), BOOL, lambda _, amount: amount.is_integer()),
     method("asInteger", (QUANTITY,), INT, _as_integer),
@@ -150,11 +151,11 @@ OVERLOADS: Final = (
         for operand_type in (QUANTITY, INT)
     ),
     *(
-        function("semver", params, SEMVER, as_cel_parser(_parse_semver), first_argument_scan_cost)
+        function("semver", params, SEMVER, as_cel_parser(parse_semver), first_argument_scan_cost)
         for params in ((STRING,), (STRING, BOOL))
     ),
     *(
-        function("isSemver", params, BOOL, as_cel_predicate(_parse_semver), first_argument_scan_cost)
+        function("isSemver", params, BOOL, as_cel_predicate(parse_semver), first_argument_scan_cost)
         for params in ((STRING,), (STRING, BOOL))
     ),
     method("major", (SEMVER,), INT, lambda _, version: version.major),

@@ -67,8 +67,8 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "os": "The operating system that the containers need. Nodes accept only linux.",
         "overhead": "The resources that the runtime needs in addition to the containers. They are copied "
         "from the RuntimeClass.",
-        "resourceClaims": "The ResourceClaims that the containers can refer to. Orchestra does not allocate "
-        "them.",
+        "resourceClaims": "The ResourceClaims that the containers can refer to. The pod starts once "
+        "all of them have devices.",
         "resources": "Requests and limits for all containers together.",
         "runtimeClassName": "The RuntimeClass that says how the pod is run.",
         "schedulingGroup": "The group of pods with which this pod is scheduled.",

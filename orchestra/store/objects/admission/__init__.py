@@ -12,6 +12,7 @@ from typing import Any
 
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.lookups import LookupCache
+from orchestra.store.objects.admission.plugins.devices import DeviceAdminAccess
 from orchestra.store.objects.admission.plugins.ingress_classes import (
     DefaultIngressClass,
     IngressWarnings,
@@ -72,6 +73,7 @@ def built_in_plugins(
         DefaultStorageClass(lookups),
         # Allows a claim to be expanded only if its StorageClass permits that.
         ClaimResize(lookups),
+        DeviceAdminAccess(lookups),
         DefaultIngressClass(lookups),
         # These three only warn, for example about an ignored annotation or a class that does not exist.
         IngressWarnings(lookups),

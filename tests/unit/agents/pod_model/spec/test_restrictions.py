@@ -33,8 +33,8 @@ ACTS = {
     core.PodSpec: """activeDeadlineSeconds affinity automountServiceAccountToken containers dnsConfig dnsPolicy
         enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostUsers hostname
         hostnameOverride imagePullSecrets initContainers nodeName nodeSelector os overhead preemptionPolicy priority
-        priorityClassName readinessGates resources restartPolicy runtimeClassName schedulerName schedulingGates
-        securityContext serviceAccount serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain
+        priorityClassName readinessGates resourceClaims resources restartPolicy runtimeClassName schedulerName
+        schedulingGates securityContext serviceAccount serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain
         terminationGracePeriodSeconds tolerations topologySpreadConstraints volumes""",
     core.PodSecurityContext: """appArmorProfile fsGroup fsGroupChangePolicy runAsGroup runAsNonRoot runAsUser
         seccompProfile supplementalGroups supplementalGroupsPolicy sysctls""",
@@ -44,18 +44,16 @@ ACTS = {
     core.SecurityContext: """allowPrivilegeEscalation appArmorProfile capabilities privileged procMount
         readOnlyRootFilesystem runAsGroup runAsNonRoot runAsUser seccompProfile""",
     core.VolumeMount: "bindMountOptions mountPath mountPropagation name readOnly recursiveReadOnly subPath subPathExpr",
-    core.ResourceRequirements: "limits requests",
+    core.ResourceRequirements: "claims limits requests",
 }
 # They mean nothing on Linux, or only together with a field that is warned of.
 WITHOUT_MEANING = {
     core.PodSecurityContext: "seLinuxChangePolicy windowsOptions",
     core.SecurityContext: "windowsOptions",
-    core.ResourceRequirements: "claims",
 }
 LABEL = {"seLinuxOptions": {"level": "s0:c1"}}
 # By message and field: a pod's spec that has it.
 WARNED_OF: dict[tuple[Any, str], dict[str, Any]] = {
-    (core.PodSpec, "resourceClaims"): {"resourceClaims": [{"name": "gpu", "resourceClaimName": "gpu"}]},
     (core.PodSpec, "schedulingGroup"): {"schedulingGroup": {}},
     (core.PodSpec, "evictionResponders"): {"evictionResponders": [{}]},
     (core.PodSecurityContext, "seLinuxOptions"): {"securityContext": LABEL},
@@ -108,7 +106,6 @@ def test_the_writer_is_warned(field: str, spec: dict[str, Any]) -> None:
     ("made", "said"),
     [
         (pod(LABEL, securityContext=LABEL), "securityContext.seLinuxOptions: it is ignored: nodes give"),
-        (pod(resourceClaims=[{"name": "gpu"}]), "resourceClaims: nothing allocates devices"),
         (pod(annotations={"kubernetes.io/egress-bandwidth": "1M"}), "egress-bandwidth: it is ignored"),
         (
             pod({"privileged": True, "seccompProfile": DEFAULT}),
