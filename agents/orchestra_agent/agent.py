@@ -144,6 +144,7 @@ class Agent:
             # Limit all pods together to the node's allocatable memory.
             await parts.allocatable.enforce(runtime)
             async with parts.supervisor:
+                await parts.devices.start()
                 if recovered.checkpoints or recovered.sandboxes:
                     # This imports the pods' state machine, which a new node does not need yet.
                     from orchestra_agent.pods.managers.recovery import recover_pods
@@ -225,6 +226,7 @@ class Agent:
         finally:
             parts.memory_trimmer.close()
             parts.tokens.close()
+            await parts.devices.close()
             await parts.api.close()
             await parts.images.close()
             await parts.streams.close()

@@ -13,6 +13,8 @@ from orchestra.base.lazy_patterns import lazy_pattern
 # The node label that selects the nodes on which Orchestra runs its built-in proxy for Ingresses and Gateways.
 # If any node has the value "true", only such nodes run the proxy. A node with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"
+# The Node annotation that lists the extended resources of the node's device plugins, separated by commas.
+DEVICE_RESOURCES = "orchestra.dev/device-resources"
 # The limit for a DNS label, and also for the name and the value of an object's label.
 LABEL_LENGTH_MAX = 63
 SUBDOMAIN_LENGTH_MAX = 253

@@ -16,8 +16,8 @@ _UNOPTIMIZED = "-N -l -dwarf=false"
 _GATEWAY_SUITE = ROOT / "scripts/official/gateway_suite"
 
 
-def _go(module: Path, verb: str, *words: object) -> None:
-    environment = {**os.environ, "CGO_ENABLED": "0", "GOGC": "400"}
+def _go(module: Path, verb: str, *words: object, with_c: bool = False) -> None:
+    environment = {**os.environ, "CGO_ENABLED": "1" if with_c else "0", "GOGC": "400"}
     # Go itself takes this line only as a minimum. It fetches the version as a module if the machine lacks it.
     if toolchain := re.search(r"^toolchain (\S+)", (module / "go.mod").read_text(), re.MULTILINE):
         environment["GOTOOLCHAIN"] = toolchain[1]
@@ -132,6 +132,27 @@ def _cert_manager() -> None:
     make_once(folder.name, module.iterdir(), build)
 
 
+def _device_plugins() -> None:
+    """Builds generic-device-plugin, and the OCI hook of NVIDIA's CDI specs, which needs a C compiler."""
+    module = EXTERNAL_TOOLS / "devices"
+    folder = TOOLS / "device-plugins"
+    flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/")
+
+    def build() -> None:
+        provide("go")
+        say("building a device plugin and NVIDIA's hook (once; it takes about two minutes of a core)")
+        _go(module, "build", *flags, "github.com/squat/generic-device-plugin")
+        _go(
+            module,
+            "build",
+            *flags,
+            "github.com/NVIDIA/nvidia-container-toolkit/cmd/nvidia-cdi-hook",
+            with_c=True,
+        )
+
+    make_once(folder.name, module.iterdir(), build)
+
+
 def _ingress_nginx() -> None:
     """Builds ingress-nginx's controller, copies its template and Lua code, and unpacks the modules they need.
 
@@ -168,5 +189,6 @@ STEPS = {
     "gateway-api": _gateway_api,
     "gateway-suite": _gateway_suite,
     "cert-manager": _cert_manager,
+    "device-plugins": _device_plugins,
     "ingress-nginx": _ingress_nginx,
 }

@@ -354,6 +354,12 @@ sections:
       means: >-
         The extended resources that the agent has set, so that they can be removed without touching yours.
       see: how-to/extended-resources.md
+    orchestra.dev/device-resources:
+      where: Node
+      by: the leader
+      means: >-
+        The extended resources that come from the node's device plugins.
+      see: how-to/devices.md
     orchestra.dev/asleep:
       where: Deployment, StatefulSet, ReplicaSet, ReplicationController
       by: the leader

@@ -88,6 +88,7 @@ class MasterHandler:
         if orders.synced:
             # `store` is the on-disk copy of the node's objects. Delete the pods that have no worker from it.
             parts.store.delete_other_pods(parts.registry.uids())
+            await parts.devices.release_others()
         # The resulting task waits for the `pending` task, and also for the ingress proxy.
         all_caught_up = parts.ingress.handle(orders, pending=services_caught_up)
         # `end` stores the batch's bookmark, now that the whole batch has been applied.

@@ -17,6 +17,7 @@ from orchestra.pb import core
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.node import facts, limit_support
 from orchestra_agent.node.address import NodeAddress
+from orchestra_agent.plugins.device_loader import NodeDevices
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.settings import AgentSettings
@@ -42,7 +43,9 @@ class NodeStatus:
         clock: Clock,
         pressure_conditions: Callable[[], Iterable[core.NodeCondition]],
         images: Callable[[str], wire.ImageReport],
+        devices: NodeDevices,
     ) -> None:
+        self._devices = devices
         self._images = images
         self.settings = settings
         self._runtime = runtime
@@ -76,6 +79,10 @@ class NodeStatus:
             takes_tokens=True,
             # The master may ask for the logs of the node itself.
             serves_node_logs=True,
+            # The master may send pods that have ResourceClaims.
+            prepares_claims=True,
+            device_capacity=self._devices.capacity,
+            device_allocatable=self._devices.allocatable,
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),
             # By `home`, the master tells a restarted agent from a second one with the same node name.
@@ -121,11 +128,13 @@ class NodeStatus:
         )
 
     def report(self) -> wire.NodeReport:
-        """Returns the part of the status that changes during a session: conditions, addresses, images."""
+        """Returns the part of the status that changes during a session: conditions, addresses and so on."""
         return wire.NodeReport(
             conditions=self._conditions(),
             addresses=self._addresses(),
             images=self._images(self._address.value),
+            device_capacity=self._devices.capacity,
+            device_allocatable=self._devices.allocatable,
         )
 
     def _runtime_handlers(self) -> list[core.NodeRuntimeHandler]:

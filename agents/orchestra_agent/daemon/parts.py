@@ -39,6 +39,7 @@ from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
 from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.reboots import Rebooter
+from orchestra_agent.plugins.device_loader import NodeDevices
 from orchestra_agent.plugins.loader import NodePlugins
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.spec.environment import NodeFacts
@@ -103,6 +104,17 @@ class AgentParts:
         self.api = NodeApi(identity, self.session)
         # Waits for CSI drivers, device plugins and DRA drivers.
         self.plugins = NodePlugins(KubeletRoot.of(settings.data_dir))
+        # Gives pods the devices of device plugins and of DRA drivers.
+        self.devices = NodeDevices(
+            settings.name,
+            settings.data_dir,
+            self.plugins,
+            self.api,
+            self.supervisor,
+            pods=self.registry.pods,
+            is_ending=self.registry.is_ending,
+            node_changed=self.reporter.node_changed,
+        )
         # Orchestra can scale an idle workload to zero. `scale_to_zero.waker` is the component that asks the
         # master to start such a workload again when traffic arrives for it.
         self.scale_to_zero = ScaleToZeroLoader(self.node_port_proxy.catalog, self.session.outbox)
@@ -143,6 +155,7 @@ class AgentParts:
         self.address = address
         capacity = facts.capacity(settings.capacity, settings.data_dir)
         self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
+        self.allocatable.device_resources = lambda: self.devices.capacity
         # The values from which the environment variables of containers are computed.
         node_facts = NodeFacts(
             settings.name,
@@ -195,6 +208,7 @@ class AgentParts:
             # An asyncio.Event that is set while this machine has the node's IP address.
             address_assigned=self.address.assigned,
             tokens=self.tokens,
+            devices=self.devices,
             images=self.images,
             mount_namespace=runtime.mount_namespace,
             volume_views=KubeletViews(settings.data_dir, runtime.mount_namespace),
@@ -273,6 +287,7 @@ class AgentParts:
             self.clock,
             lambda: [*self.evictions.conditions(), *self.rebooter.conditions(self.clock.wall_ns())],
             self.images.report,
+            self.devices,
         )
         # Saves the state of these components in `store`, and loads it when the agent starts.
         self.persistence = Persistence(

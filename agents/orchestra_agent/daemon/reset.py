@@ -19,6 +19,7 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.node.data_dir import NETWORK_FILE, locked
 from orchestra_agent.node.kubelet_root import FOLDER_NAME, KubeletRoot
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
+from orchestra_agent.plugins.device_loader import CLAIMS_FILE, DEVICES_FILE
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags, syscalls
 from orchestra_agent.volumes import node_logs
@@ -56,6 +57,8 @@ _FILES: Final = (
     # Locked while containers are paused, which is done to take a consistent copy of a volume.
     "pause.lock",
     "agent.lock",
+    DEVICES_FILE,
+    CLAIMS_FILE,
     # Written only by an agent that runs without root. It identifies the network namespace of its pods.
     NETWORK_FILE,
 )

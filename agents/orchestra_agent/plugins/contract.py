@@ -31,6 +31,14 @@ class PluginRefused(OrchestraError):
     """The node does not accept a plugin. The plugin is told the message."""
 
 
+class DeviceFailure(OrchestraError):
+    """A pod or a container cannot get its devices at present. The message is shown to the pod's owner."""
+
+
+class DevicesRefused(DeviceFailure):
+    """The node does not have the devices for a new pod, and has to reject the pod."""
+
+
 class PluginHandler(Protocol):
     """Takes on the plugins of one type. Calls about different sockets may run concurrently."""
 

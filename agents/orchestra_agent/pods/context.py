@@ -17,6 +17,7 @@ from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, Images
 from orchestra_agent.network.pod_network.host_ports import PortReservations
 from orchestra_agent.network.pod_network.links import PodLinks
+from orchestra_agent.plugins.device_loader import NodeDevices
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan
 from orchestra_agent.pod_model.lifecycle.resize import NodeResources
@@ -114,6 +115,8 @@ class WorkerContext:
     # Called before each start of a container of the pod that proxies Ingress traffic on this node. It writes
     # that proxy's configuration. Raises: OSError.
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
+    # The node's device plugins and DRA drivers. With None, pods get no devices.
+    devices: NodeDevices | None = None
     # The node's image store. With None, no images are pulled.
     images: Images | None = None
     # The path in /proc by which nsenter can enter the mount namespace of the process that starts containers.

@@ -135,6 +135,14 @@ class PodRegistry:
         """Returns the manifests of the pods that have not ended."""
         return [worker.pod for worker in self.active_workers()]
 
+    def is_ending(self, uid: str) -> bool:
+        """Whether a pod is gone, is being deleted, or has no container left to run."""
+        worker = self._active.get(uid)
+        if worker is None:
+            return True
+        state = worker.state
+        return state.deleted or state.is_complete or state.failure is not None
+
     def uids(self) -> set[str]:
         """Returns the uids of all pods on this node. It may be called from any thread."""
         return set(self._task_names)

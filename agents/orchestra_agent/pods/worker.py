@@ -20,7 +20,7 @@ through the worker's mailbox (`tell` adds a message, and `receive` handles it). 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 
 from orchestra.aio.actor import Actor
 from orchestra.base.log import get_logger
@@ -38,6 +38,7 @@ from orchestra_agent.pod_model.lifecycle.plans import ephemeral_plan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 from orchestra_agent.pod_model.spec.configs import ConfigKey
+from orchestra_agent.pod_model.spec.devices import uses_devices
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.checkpoint_writer import CheckpointWriter
 from orchestra_agent.pods.containers.pod_images import PodImages
@@ -55,6 +56,9 @@ from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess
 from orchestra_agent.volumes.pod_volumes import PodVolumes
 from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.devices import PodDevices
 
 log = get_logger("agent.pod")
 
@@ -136,6 +140,7 @@ class PodWorker(Actor[Message]):
         self._runner = ContainerRunner(
             allocated, context, self._directory, self.tell, tokens, network, self._images, self.resizer
         )
+        self._devices = self._runner.devices = self._new_devices()
         self._status = StatusReporter(pod, self.state, network, context)
         # The run of each container that was starting when its configuration changed. If that start fails, it
         # may have used the old configuration, and is retried at once.
@@ -157,6 +162,15 @@ class PodWorker(Actor[Message]):
             # See the property `leased`. If the sandbox is not open yet, its `open` sets this later.
             leased=machine is not None and machine.state.stage is not Stage.OPENING and needs_lease(pod),
         )
+
+    def _new_devices(self) -> "PodDevices | None":
+        """Returns the object that gets the pod its devices, or None if it needs none."""
+        node = self._context.devices
+        if node is None or not uses_devices(self._pod):
+            return None
+        from orchestra_agent.pods.devices import PodDevices
+
+        return PodDevices(self._pod, self.state, self._context, node, self._directory, self._send_soon)
 
     # -- state ---------------------------------------------------------------------------------------
 
@@ -278,6 +292,8 @@ class PodWorker(Actor[Message]):
             self._runner.address_changed()
             self._report()
             return
+        if self._devices is not None and isinstance(message, (events.Exited, events.StartFailed)):
+            self._spawn(self._devices.run_ended(message.container, message.run))
         if isinstance(message, events.Exited):
             # The runtime remembers an exit until a checkpoint acknowledges it, as the next one now will.
             self._checkpoints.add_exit(self._runner.name(message.container, message.run))
@@ -306,6 +322,8 @@ class PodWorker(Actor[Message]):
     def _stop_background_work(self) -> None:
         # Opening the sandbox may be waiting for the node's IP address to become available. This ends that.
         self._sandbox.stop_waiting()
+        if self._devices is not None:
+            self._devices.stop_waiting()
         self._unsubscribe()
         self._timers.clear()
         self.resizer.close()
@@ -416,7 +434,7 @@ class PodWorker(Actor[Message]):
             case instructions.StartContainer():
                 self._spawn(self._start_container(instruction))
             case instructions.OpenSandbox():
-                self._opening = self._spawn(self._sandbox.open(self.network))
+                self._opening = self._spawn(self._open())
             case instructions.CloseSandbox():
                 self._stop_background_work()
                 self._spawn(self._close())
@@ -444,6 +462,10 @@ class PodWorker(Actor[Message]):
                 self._spawn(self._finish())
             case _ as never:
                 assert_never(never)
+
+    async def _open(self) -> None:
+        if self._devices is None or await self._devices.prepare():
+            await self._sandbox.open(self.network)
 
     async def _start_container(self, instruction: instructions.StartContainer) -> None:
         await self.network.wait_for_own_name(self._status.send_now)
@@ -475,7 +497,7 @@ class PodWorker(Actor[Message]):
             self._spawn(self.tell(events.SandboxFailed(why, waits_for_volume=True)))
 
     async def _close(self) -> None:
-        """Removes the sandbox, and releases the pod's volumes, tokens, addresses and images."""
+        """Removes the sandbox, and releases the pod's volumes, tokens, addresses, images and devices."""
         self.network.mark_closing()
         # This only stops the updates of the volumes' files. `release` unmounts them, below.
         await self._volumes.close()
@@ -486,6 +508,8 @@ class PodWorker(Actor[Message]):
         self._tokens.remove()
         self.network.release()
         self._images.release()
+        if self._devices is not None:
+            await self._devices.release()
         await self.tell(events.SandboxClosed())
 
     async def _ignore_failure(self, work: Coroutine[Any, Any, None]) -> None:

@@ -23,7 +23,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.records import dataclass
 
 if TYPE_CHECKING:
-    from orchestra_agent.runtime.spawner.protocol.request_parts import DockerSettings
+    from orchestra_agent.runtime.spawner.protocol.request_parts import DockerSettings, EditSettings
 
 # The name of the AppArmor profile that RuntimeDefault stands for.
 DEFAULT_APPARMOR_PROFILE = "orchestra-default"
@@ -221,6 +221,8 @@ class ContainerSpec:
     root: Root = Root()
     # Set for a container with an image and Docker options. The runtime passes it on to the spawner.
     docker: "DockerSettings | None" = None
+    # The device files and OCI hooks from device plugins and CDI specs, which the runtime passes on too.
+    edits: "EditSettings | None" = None
 
 
 @dataclass(frozen=True, slots=True)

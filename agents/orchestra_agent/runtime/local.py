@@ -75,6 +75,7 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 #   apparmor        whether it can apply AppArmor profiles
 #   propagates      whether it understands the mount fields for Bidirectional propagation and mount options
 #   docker          whether it knows Docker options
+#   edits           whether it knows the device files and hooks of device plugins and CDI
 #   why_no_users    why pods cannot have user namespaces, or "" if they can
 #   read_only       why the node has no overlayfs, without which root file systems are read-only; or ""
 #   stacks_layers   whether a container's image may have several layers
@@ -85,7 +86,7 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 _LIST_DEFAULTS: replies.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
-    "lease_ns": 0, "docker": False,
+    "lease_ns": 0, "docker": False, "edits": False,
 }  # fmt: skip
 # "folders" has the directory of the cgroup that contains all pods, by controller. "pid" is the spawner's.
 _STATS_DEFAULTS: replies.StatsReplyOptions = {"folders": {}, "pid": 0}
@@ -98,7 +99,7 @@ class LocalRuntime:
 
     def __init__(self, client: SpawnerClient) -> None:
         self._client = client
-        # `recover` sets the next seven attributes from the spawner's reply.
+        # `recover` sets the next eight attributes from the spawner's reply.
         self._isolation = "host"
         # Whether a container's image may have several layers, which takes overlayfs.
         self.stacks_layers = False
@@ -109,6 +110,7 @@ class LocalRuntime:
         self._can_confine = False
         self._can_propagate_mounts = False
         self._knows_docker_options = False
+        self._knows_edits = False
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
         # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
         # unmounted on the node, so that it can unmount its own copy.
@@ -269,6 +271,8 @@ class LocalRuntime:
             )
         if spec.docker is not None and not self._knows_docker_options:
             raise RuntimeFailure(f"cannot apply Docker options: {_OLD_SPAWNER}")
+        if spec.edits is not None and not self._knows_edits:
+            raise RuntimeFailure(f"cannot give the container its devices: {_OLD_SPAWNER}")
         populates = spec.docker is not None and spec.docker["populate"]
         try:
             reply = await self._client.call(
@@ -303,6 +307,7 @@ class LocalRuntime:
                 image_volumes=spec.root.image_volumes,
                 security=_security_settings(spec.security) if spec.security is not None else None,
                 docker=spec.docker,
+                edits=spec.edits,
             )
         except RequestTimeout:
             # The container may still start, and this agent would not know of it.
@@ -427,6 +432,7 @@ class LocalRuntime:
         reply = {**_LIST_DEFAULTS, **reply}
         self._can_propagate_mounts = reply["propagates"]
         self._knows_docker_options = reply["docker"]
+        self._knows_edits = reply["edits"]
         # "isolated" says whether containers get Linux namespaces, rather than run as plain processes.
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._can_confine = reply["confines"]

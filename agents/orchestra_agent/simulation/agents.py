@@ -169,6 +169,7 @@ class SimulatedAgent:
             follows_loads=True,
             # The master may send a pod's ServiceAccount token along with the pod.
             takes_tokens=True,
+            prepares_claims=True,
             bookmark=self._bookmark.start_session(),
             pods=self.pods.reports(),
             conditions=self._conditions(),

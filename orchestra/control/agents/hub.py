@@ -372,12 +372,23 @@ class AgentHub:
         # `takes_tokens` says that the agent supports ServiceAccount tokens inside the updates of its pods.
         if register.takes_tokens:
             session.sign_pod_token = self.token_signer()
+        if not register.prepares_claims:
+            session.is_too_old_for = self._needs_prepared_claims
         self._sessions.add(session)
         # This is repeated because the agent's previous stream may have broken during the waits above.
         self._crash_detector.agent_registered(
             session.node, session.instance, self._objects.clock.monotonic_ns()
         )
         return session, register
+
+    def _needs_prepared_claims(self, pod: core.Pod) -> bool:
+        """Whether an agent without DRA would start this pod without its devices. If so, records an Event."""
+        is_new = not pod.status.HasField("startTime") and not pod.metadata.HasField("deletionTimestamp")
+        if not pod.spec.resourceClaims or not is_new:
+            return False
+        message = f"The agent of the node {pod.spec.nodeName} is too old for ResourceClaims: upgrade it"
+        self._recorder.record(pod, "Warning", "FailedPrepareDynamicResources", message)
+        return True
 
     def _name_taken(self, register: agent.Register, why: str) -> agent.MasterMessage:
         """Returns the refusal for an agent whose node name is in use, with an Event if the user must act."""

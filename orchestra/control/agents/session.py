@@ -26,6 +26,7 @@ from orchestra.control.agents.reports.node_status import NodeStatusWriter
 from orchestra.control.agents.reports.pods import PodReportWriter
 from orchestra.control.agents.reports.volumes import VolumeReportWriter
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
 
 
 class AgentSession:
@@ -76,6 +77,8 @@ class AgentSession:
         self.volumes_in_use_changed: asyncio.Event | None = None
         # Signs the ServiceAccount token that is sent along with a new pod. The default produces no token.
         self.sign_pod_token: PodTokenSigner = no_token
+        # Whether the agent is too old for a pod, which must then not be sent to it.
+        self.is_too_old_for: Callable[[core.Pod], bool] = lambda pod: False
         # How far the node's wall clock is ahead of the master's.
         self.clock = clock
         # Counts against the limit of concurrent registrations. It is released once `synced` is set.

@@ -37,6 +37,9 @@ DOCKER_OPTIONS = "orchestra.dev/docker-options"
 # Admission adds this annotation to a pod whose namespace enforces the Pod Security level `baseline` or
 # `restricted`. The value is that level. An update of the pod cannot remove it.
 CONFINED = "orchestra.dev/pod-security"
+# The handlers of NVIDIA's container runtime. For a pod whose RuntimeClass has one of these names, the agent
+# turns the variable NVIDIA_VISIBLE_DEVICES into CDI devices.
+NVIDIA_HANDLERS = ("nvidia", "nvidia-cdi", "nvidia-legacy")
 # Sysctls that are namespaced, and harmless to other pods. Source: Kubernetes, "Safe and Unsafe Sysctls".
 SAFE_SYSCTLS = frozenset((
     "kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.ip_local_reserved_ports",

@@ -87,16 +87,19 @@ class NodeStrategy(Strategy[core.Node]):
     def prepare_status_update(self, new: core.Node, old: core.Node) -> None:
         """Makes an extended resource's allocatable amount follow its capacity, as a kubelet does.
 
-        A write that sets a new allocatable amount itself keeps that amount.
+        A write that sets a new allocatable amount itself keeps that amount. So does the resource of a device
+        plugin, of which only the healthy devices are allocatable.
         """
         after = new.status
         before = old.status
+        of_plugins = new.metadata.annotations.get(names.DEVICE_RESOURCES, "").split(",")
         for name in filter(is_extended, {*after.capacity, *before.capacity}):
             capacity = after.capacity.get(name)
             if capacity is None:
                 after.allocatable.pop(name, None)
             elif name not in after.allocatable or (
                 capacity != before.capacity.get(name)
+                and name not in of_plugins
                 and after.allocatable[name] == before.allocatable.get(name)
             ):
                 after.allocatable[name].CopyFrom(capacity)

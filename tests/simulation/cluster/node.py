@@ -252,6 +252,7 @@ class Node:
             name=self.name,
             instance=self._instance,
             follows_loads=True,
+            prepares_claims=True,
             bookmark=self._shared.start_session(),
             labels={"zone": f"z{len(self.name) % 2}", NETWORK_LABEL: PODS},
             pods=[pod.report() for pod in self.pods.values()],

@@ -69,6 +69,9 @@ class SandboxFailed:
     # Whether the cause is a volume that is not ready. The worker then keeps waiting for the volume and
     # finishes opening the sandbox by itself, so the state machine schedules no retry.
     waits_for_volume: bool = False
+    # The reason for the Kubernetes Event if the pod waits for devices, or "". The worker keeps waiting then
+    # too.
+    device_reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -207,9 +207,11 @@ class PodMachine:
         if self.state.stage is Stage.OPENING:
             self.state.sandbox_error = event.message
             reason = "FailedMount" if event.waits_for_volume else "FailedCreatePodSandBox"
-            self._output.append(RecordEvent("Warning", reason, event.message, container=""))
-            # If a volume is not ready, the worker waits for it and then continues `OpenSandbox` by itself.
-            if not event.waits_for_volume:
+            self._output.append(
+                RecordEvent("Warning", event.device_reason or reason, event.message, container="")
+            )
+            # The worker waits for a volume or a device, and then continues `OpenSandbox` by itself.
+            if not event.waits_for_volume and not event.device_reason:
                 self._set_pod_timer(Timer.POD_BACKOFF, self.state.plan.backoff_initial_ns)
             self._output.append(ReportStatus())
 

@@ -85,6 +85,10 @@ def status_of(
 ) -> core.PodStatus:
     """Returns the status to report. `previous` is the last reported status, for its timestamps."""
     status = core.PodStatus(phase=phase_of(state), observedGeneration=pod.metadata.generation)
+    if pod.spec.resourceClaims and status.phase in FINISHED and state.stage is not Stage.CLOSED:
+        # The claims of a finished pod are deallocated, which has to wait until their drivers have unprepared
+        # them.
+        status.phase = "Pending" if any(each.never_ran for each in state.app_containers) else "Running"
     if state.failure is not None and status.phase == "Failed":
         status.reason, status.message = state.failure
     status.qosClass = pod.status.qosClass or qos_class(pod.spec)

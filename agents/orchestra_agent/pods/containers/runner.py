@@ -36,6 +36,7 @@ from orchestra.pb import core
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.node.limit_support import not_enforced, why_not_enforced
 from orchestra_agent.node.tree_removal import remove_tree
+from orchestra_agent.plugins.contract import DeviceFailure
 from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.lifecycle.status import container_id
@@ -67,6 +68,7 @@ from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
 
 if TYPE_CHECKING:
     from orchestra_agent.pods.containers.docker_start import DockerStart
+    from orchestra_agent.pods.devices import PodDevices
 
 log = get_logger("agent.pod")
 
@@ -98,6 +100,8 @@ class ContainerRunner:
         self._context = context
         self._directory = directory
         self._send = send
+        # The worker sets this for a pod that may need devices.
+        self.devices: PodDevices | None = None
         # The probes and the running hook of each container, by the container's name.
         self._probers: dict[str, Prober] = {}
         self._hooks: dict[str, asyncio.Task[str]] = {}
@@ -128,7 +132,14 @@ class ContainerRunner:
                 events.StartFailed(instruction.container, instruction.run, error.reason, str(error))
             )
         # NotKnownYet: the container needs a ConfigMap or Secret, and the agent's cache has not synced yet.
-        except (EnvironmentFailure, SecurityFailure, VolumeFailure, NotKnownYet, OSError) as error:
+        except (
+            DeviceFailure,
+            EnvironmentFailure,
+            SecurityFailure,
+            VolumeFailure,
+            NotKnownYet,
+            OSError,
+        ) as error:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, events.CONFIG_ERROR, str(error))
             )
@@ -158,6 +169,8 @@ class ContainerRunner:
                 events.StartFailed(instruction.container, instruction.run, "StartError", message)
             )
         else:
+            if self.devices is not None:
+                await self.devices.started(instruction.container, instruction.run, running.pid)
             # `running.user` has the process's uid, gid and supplementary groups.
             await self._send(
                 events.Started(instruction.container, instruction.run, running.started_ns, running.user)
@@ -251,6 +264,8 @@ class ContainerRunner:
 
             # Checks the node's Python version, and adjusts the spec so that the folder's program runs here.
             spec = await pushed_folders.adapt_to_node(spec, self.pod, container, start_context)
+        if self.devices is not None:
+            spec = await self.devices.complete(spec, container, instruction.run)
         port_warning = ""
         if reads_port_variables:
             # Warn if a PORT variable differs from the port that the node has chosen. Values that the image

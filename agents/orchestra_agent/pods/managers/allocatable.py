@@ -4,7 +4,7 @@ Pod workers (the tasks that run the pods) use this to admit new pods and in-plac
 reports the capacity and the allocatable resources in the Node's status.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Container, Mapping
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.resources import amount_of, is_extended
@@ -31,6 +31,8 @@ class Allocatable:
         self.quantities = facts.allocatable(capacity, reserved)
         self.amounts = {name: amount_of(name, text) for name, text in self.quantities.items()}
         self._registry = registry
+        # The resources of device plugins. Their manager admits pods itself, since it can wait for a plugin.
+        self.device_resources: Callable[[], Container[str]] = frozenset
 
     def set_extended(self, amounts: Mapping[str, int]) -> None:
         """Replaces the extended resources by `amounts`, which users or controllers set in the Node status."""
@@ -53,7 +55,10 @@ class Allocatable:
                 # The requests that the node has granted to the pod. An in-place resize changes them.
                 for name, amount in worker.resizer.requests.items():
                     used[name] = used.get(name, 0) + amount
-        return NodeResources(self.amounts, used)
+        of_plugins = self.device_resources()
+        return NodeResources(
+            {name: each for name, each in self.amounts.items() if name not in of_plugins}, used
+        )
 
     def retry_resizes(self) -> None:
         """Retries deferred resizes, after a pod has ended or was resized."""

@@ -32,6 +32,7 @@ import fails at once. Start reading at `protocol`, then `server.daemon`, `contai
 #     seccomp_profiles.compiled      compiles a seccomp profile to BPF for the old spawner
 #     filesystem.docker_mounts       its class DockerMounts, in each child for a container with Docker options
 #     isolation.init_process         its three functions, for a container with the Docker option `init`
+#     containers.edits               its class Edits, for a container with devices of a plugin or OCI hooks
 #
 # Size. The kernel copies the spawner's page tables at each fork, so its size slows each container's start.
 # That is why it imports neither `typing` nor `dataclasses`. Docstrings stay in its memory and comments do

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _OPEN: requests.OpenOptions = {
     "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
     "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
-    "user_ids": "", "in_host_namespace": False, "huge_pages": (), "hugetlbfs": (),
+    "user_ids": "", "in_host_namespace": False, "huge_pages": (), "edits": None, "hugetlbfs": (),
 }  # fmt: skip
 # `start` starts a container.
 # - `scratch`: the directory for its writable layer.
@@ -34,7 +34,7 @@ _OPEN: requests.OpenOptions = {
 _START: requests.StartOptions = {
     "cwd": "", "scratch": "", "limits": {}, "oom_score": 0, "stdin": False, "tty": False, "mounts": (),
     "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
-    "security": None, "docker": None, "huge_pages": (),
+    "security": None, "docker": None, "huge_pages": (), "edits": None,
 }  # fmt: skip
 # `execute` runs a command in a container. Only a request for `kubectl exec` has `streams`, which says which
 # of the command's standard streams the agent gets.

@@ -165,7 +165,9 @@ class ObjectFeed:
             # The policy feed may hold back a pod's latest state until its NetworkPolicies have been sent.
             # This is then the pod's previous state, or None for a new pod.
             released_pod = self.policies.visible_state(stored_pod)
-            if released_pod is not None:
+            if released_pod is not None and not (
+                session is not None and session.is_too_old_for(released_pod)
+            ):
                 pod = for_agent(released_pod)
                 sent = session.clock.pod_for_node(pod) if session is not None else pod
                 snapshot[object_key(pod)] = encode_update(sent)
@@ -235,7 +237,7 @@ class ObjectFeed:
 
     def _send_pod(self, node: str, pod: core.Pod, *, removed: bool = False) -> None:
         session = self._sessions.get(node)
-        if session is not None:
+        if session is not None and (removed or not session.is_too_old_for(pod)):
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
             # A new pod's ServiceAccount token is sent with it, so that the agent need not request one.
             token = b"" if removed else session.sign_pod_token(sent)

@@ -14,11 +14,16 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
-from orchestra.objects.names import dns_subdomain, is_restricted_node_label, self_assigned_node_label
+from orchestra.objects.names import (
+    DEVICE_RESOURCES,
+    dns_subdomain,
+    is_restricted_node_label,
+    self_assigned_node_label,
+)
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
-from orchestra.objects.pods.resources import is_extended
+from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.objects.volumes.csi import CONTROLLER_MANAGED
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
@@ -114,7 +119,32 @@ def _update_resources_annotation(node: core.Node, register: agent.Register) -> b
     before = annotations.pop(ANNOTATION_RESOURCES, "")
     if declared:
         annotations[ANNOTATION_RESOURCES] = declared
-    return bool(before != declared)
+    return update_devices_annotation(node, register) or before != declared
+
+
+def update_devices_annotation(node: core.Node, report: agent.Register | agent.NodeReport) -> bool:
+    """Records which extended resources come from device plugins. Returns whether that has changed."""
+    names = ",".join(sorted(filter(is_extended, report.device_capacity)))
+    before = node.metadata.annotations.pop(DEVICE_RESOURCES, "")
+    if names:
+        node.metadata.annotations[DEVICE_RESOURCES] = names
+    return before != names
+
+
+def _update_devices(node: core.Node, report: agent.Register | agent.NodeReport) -> bool:
+    """Sets the amounts of device plugins' resources in the Node's status. Returns whether any changed."""
+    changed = False
+    for name in filter(is_extended, report.device_capacity):
+        for quantities, counts in (
+            (node.status.capacity, report.device_capacity),
+            (node.status.allocatable, report.device_allocatable),
+        ):
+            count = counts.get(name, 0)
+            # The stored form of 1000 is "1k".
+            if name not in quantities or amount_of(name, quantities[name].string) != count:
+                quantities[name].string = str(count)
+                changed = True
+    return changed
 
 
 def update_node(node: core.Node, register: agent.Register) -> bool:
@@ -170,6 +200,8 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
     It keeps the extended resources that did not come from the agent, such as those from an administrator.
     """
     declared = node.metadata.annotations.get(ANNOTATION_RESOURCES, "").split(",")
+    of_plugins = node.metadata.annotations.get(DEVICE_RESOURCES, "").split(",")
+    declared += [name for name in of_plugins if name not in register.device_capacity]
     before = core.NodeStatus()
     before.CopyFrom(node.status)
     status = node.status
@@ -180,6 +212,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
             del getattr(status, field)[name]
         for name, quantity in getattr(register, field).items():
             getattr(status, field)[name].CopyFrom(quantity)
+    _update_devices(node, register)
     status.nodeInfo.CopyFrom(register.node_info)
     status.ClearField("features")
     if register.HasField("features"):
@@ -241,6 +274,7 @@ def update_conditions(node: core.Node, reported: Iterable[core.NodeCondition]) -
 def update_report(node: core.Node, report: agent.NodeReport) -> bool:
     """Merges a NodeReport into the Node's status. Returns whether anything changed."""
     changed = update_conditions(node, report.conditions)
+    changed |= _update_devices(node, report)
     if report.HasField("images"):
         changed |= _update_images(node, report.images)
     if report.addresses and list(node.status.addresses) != list(report.addresses):

@@ -1,4 +1,4 @@
-"""Writes a node agent's NodeReports (conditions, addresses and images) to its Node's status.
+"""Writes a node agent's NodeReports (conditions, addresses, images and devices) to its Node's status.
 
 Unlike a kubelet, the agent does not write the status itself. It sends reports over its session, a gRPC stream
 to the master (control plane server) that runs the controllers. That master runs one writer for each session.
@@ -10,7 +10,7 @@ from functools import partial
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
-from orchestra.control.agents.nodes.registration import update_report
+from orchestra.control.agents.nodes.registration import update_devices_annotation, update_report
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.objects import ObjectStore
@@ -44,6 +44,9 @@ class NodeStatusWriter:
             self._wake.clear()
             merge_into_status = partial(update_report, report=self._newest)
             try:
+                if self._newest.device_capacity:
+                    annotate = partial(update_devices_annotation, report=self._newest)
+                    await self._objects.mutate(NODE, "", self._node, annotate)
                 # A read-modify-write of the Node in the cluster's database. A Node has no namespace ("").
                 await self._objects.mutate(NODE, "", self._node, merge_into_status, subresource="status")
             except NotFound:

@@ -11,12 +11,14 @@ from collections.abc import Mapping
 
 from orchestra.base.errors import Forbidden, forbidden
 from orchestra.objects.kinds import POD
+from orchestra.objects.pods.isolation import NVIDIA_HANDLERS
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
 # Handlers that need no warning: Orchestra's runtime ("orchestra"), its two modes ("host" runs plain
-# processes, "namespaces" isolates them in Linux namespaces), and OCI runtimes that are not sandboxed.
-_SUPPORTED_HANDLERS = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
+# processes, "namespaces" isolates them in Linux namespaces), OCI runtimes that are not sandboxed, and
+# NVIDIA's.
+_SUPPORTED_HANDLERS = ("crun", "host", "namespaces", "orchestra", "runc", "youki", *NVIDIA_HANDLERS)
 # Substrings that identify sandboxed runtimes, which give a pod its own kernel or virtual machine.
 _SANDBOX_MARKERS = ("firecracker", "gvisor", "kata", "krun", "runsc")
 

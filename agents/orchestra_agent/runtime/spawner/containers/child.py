@@ -168,6 +168,11 @@ def run(
         for fd, kind in namespaces:
             syscalls.setns(fd, kind)
         docker = None
+        edits = None
+        if config["edits"] is not None:
+            from orchestra_agent.runtime.spawner.containers.edits import Edits
+
+            edits = Edits(config["edits"], config, root_id=users.first_id if users else 0)
         if node_for_build is not None and pod is not None:
             step = "volumes"
             if config["docker"] is not None:
@@ -182,6 +187,8 @@ def run(
                 volumes = idmapped_rootfs.build(users, node_for_build, pod, config)
             if docker is not None:
                 docker.open(volumes, f"{pod.path}/layers", nodev=config["no_devices_in_volumes"])
+            if edits is not None:
+                edits.open_devices(volumes)
         # `join` writes to the `cgroup_files` to enter the cgroups, and also sets oom_score_adj. This must
         # precede the change of root, because the container sees /sys/fs/cgroup read-only.
         cgroups.join(config["cgroup_files"], config["oom_score"])
@@ -199,8 +206,14 @@ def run(
         if mount_namespace >= 0:
             # This also sets the root to the container's `/`, even if its program has called chroot since.
             syscalls.setns(mount_namespace, syscalls.CLONE_NEWNS)
+        elif node_for_build is not None and edits is not None and edits.has_create_hooks:
+            node_root_fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
+            rootfs.enter(node_for_build, volumes, docker, edits.create_devices, keeps_node_root=True)
+            step = "CDI"
+            with rootfs.seen_from_node(node_root_fd, edits.root_for_hooks):
+                edits.run_create_hooks()
         elif node_for_build is not None:
-            rootfs.enter(node_for_build, volumes, docker)
+            rootfs.enter(node_for_build, volumes, docker, edits.create_devices if edits else None)
         # Set for a container with an image and `tty: true`. Its terminal is created in its own /dev/pts.
         if config["own_terminal"]:
             step = "terminal"
@@ -250,6 +263,9 @@ def run(
         if not is_entered:
             step = "working directory"
             _enter_directory(directory, may_be_denied=False)
+        if edits is not None:
+            step = "CDI"
+            edits.run_start_hooks()
         if needs_init:
             step = "init"
             init_process.fork_below_init(init_fd)

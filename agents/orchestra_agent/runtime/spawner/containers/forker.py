@@ -253,6 +253,9 @@ class Forker(Serializable):
 
             # The child turns itself into the init process. A pause process is the substitute for that.
             is_pid_1 = is_pid_1 and bool(init_process.program(os.uname().machine))
+        if config["edits"] is not None:
+            # The child inherits this import too.
+            from orchestra_agent.runtime.spawner.containers import edits  # noqa: F401
         try:
             # For a container with `tty` and an image, this also sets `config["own_terminal"]`.
             streams = stdio.for_container(config, own_terminal=is_image)
@@ -281,8 +284,8 @@ class Forker(Serializable):
                 self.start_guard()
             config["seccomp_filter"] = privilege.profile_of(config["security"], self.data)
             # A preforked process builds its root file system while the spawner creates its cgroup. It may
-            # have been forked before the import of `init_process`.
-            may_prefork = target is None and not has_init
+            # have been forked before the import of `init_process` or `edits`.
+            may_prefork = target is None and not has_init and config["edits"] is None
             preforked = self._start_preforked(sandbox, config, tag, streams.inner) if may_prefork else None
             if preforked is not None:
                 pid, status_fd, pause_pid = preforked
@@ -342,6 +345,8 @@ class Forker(Serializable):
         rules = device_rules.rules_of(security["devices"], config["mounts"])
         if config["docker"] is not None:
             rules += config["docker"]["device_rules"]
+        if config["edits"] is not None:
+            rules += device_rules.rules_of_files(config["edits"]["devices"])
         # In cgroup v1, containers that run images may share one `devices` cgroup, which saves creating one
         # for each. A container gets its own if it could change the shared one (CAP_SYS_ADMIN), or if a Pod
         # Security level is enforced on its pod.

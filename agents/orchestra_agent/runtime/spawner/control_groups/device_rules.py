@@ -21,7 +21,7 @@ from orchestra_agent.runtime.spawner.linux.devices import DEVICES
 # This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from orchestra_agent.runtime.spawner.protocol.request_parts import MountRow
+    from orchestra_agent.runtime.spawner.protocol.request_parts import DeviceFile, MountRow
 
 # (`b` for block or `c` for character, major, minor, letters of `rwm` for read, write and mknod).
 Rule = tuple[str, int, int, str]
@@ -68,6 +68,16 @@ def rules_of(devices: Sequence[str], mounts: Sequence[MountRow]) -> list[Rule]:
         if gives_devices(source, volume):
             rules += _rules_for(source, "rm" if read_only else "rwm")
     return list(dict.fromkeys(rules))
+
+
+def rules_of_files(files: Sequence[DeviceFile]) -> Iterator[Rule]:
+    """Yields the rules for the device files that a device plugin or a CDI spec gives to a container."""
+    for file in files:
+        if file["access"] and not stat.S_ISFIFO(file["mode"]):
+            kind = "b" if stat.S_ISBLK(file["mode"]) else "c"
+            # cgroup v1 reads at most three letters.
+            access = "".join(letter for letter in "rwm" if letter in file["access"])
+            yield kind, os.major(file["number"]), os.minor(file["number"]), access
 
 
 def gives_devices(source: str, volume: str) -> bool:

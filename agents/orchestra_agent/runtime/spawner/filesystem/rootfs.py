@@ -32,7 +32,10 @@ The argument `node` describes what the roots of all containers share, and `confi
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import os
+from collections.abc import Callable, Iterator
 
 from orchestra_agent.runtime.spawner.control_groups import cgroup_view, cgroups
 from orchestra_agent.runtime.spawner.defaults import security_of
@@ -243,15 +246,47 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
         mount(staged, root + path, "", MS_MOVE)
 
 
-def enter(node: NodeRootfs, volumes: list[tuple[int, MountSpec]], docker: DockerMounts | None) -> None:
-    """Makes the built root this process's `/`, and mounts the volumes in it. Raises: OSError."""
+def enter(
+    node: NodeRootfs,
+    volumes: list[tuple[int, MountSpec]],
+    docker: DockerMounts | None,
+    before_volumes: Callable[[], None] | None = None,
+    *,
+    keeps_node_root: bool = False,
+) -> None:
+    """Makes the built root this process's `/`, and mounts the volumes in it. Raises: OSError.
+
+    With `keeps_node_root`, the node's files stay mounted, and the caller must use `seen_from_node` next.
+    """
     old_root_is_stacked = _pivot(node.mount_point)
+    if keeps_node_root and not old_root_is_stacked:
+        raise OSError(errno.ENOTSUP, "OCI hooks cannot run on a node whose root is the initial ramdisk")
     if docker is not None:
         docker.fill(volumes)
+    if before_volumes is not None:
+        before_volumes()
     volume_mounts.mount_all(volumes)
     os.chdir("/")
-    if old_root_is_stacked:
+    if old_root_is_stacked and not keeps_node_root:
         syscalls.unmount(".")
+
+
+@contextlib.contextmanager
+def seen_from_node(node_root_fd: int, path: str) -> Iterator[None]:
+    """Inside `with`, `/` is the node's again, and the container's complete root is at `path`.
+
+    OCI hooks expect that view. Afterwards the container's root is `/`, and the node's files are unmounted.
+    Raises: OSError.
+    """
+    os.fchdir(node_root_fd)
+    os.close(node_root_fd)
+    # A relative path begins in the node's root. `path` must have no symlinks, which could be absolute.
+    syscalls.pivot_root(".", f".{path}")
+    yield
+    os.chdir(path)
+    syscalls.pivot_root(".", ".")
+    syscalls.unmount(".")
+    os.chdir("/")
 
 
 def make_read_only(node: NodeRootfs, config: ProcessConfig) -> None:

@@ -159,6 +159,8 @@ class ListReplyOptions(TypedDict):
     propagates: bool
     # Whether the spawner understands DockerSettings, and the last two keys of SecuritySettings.
     docker: bool
+    # Whether the spawner understands EditSettings.
+    edits: bool
     # Why pods cannot have user namespaces, or "" if they can.
     why_no_users: str
     # Why the node has no overlayfs, or "" if it has. Without overlayfs, containers' roots are read-only.

@@ -106,6 +106,46 @@ class DockerSettings(TypedDict):
     device_rules: Sequence[tuple[str, int, int, str]]
 
 
+class DeviceFile(TypedDict):
+    """A device file that a device plugin or a CDI spec gives to a container."""
+
+    # The file on the node. It is bind-mounted where no device file can be created.
+    source: str
+    # The normalized path in the container.
+    target: str
+    # The file's type and permission bits, and its device number, as mknod(2) takes them.
+    mode: int
+    number: int
+    # The owner, as the container sees it.
+    uid: int
+    gid: int
+    # The letters of "rwm" that the container's cgroup allows.
+    access: str
+
+
+class HookSettings(TypedDict):
+    """An OCI hook."""
+
+    # Such as "createContainer". The spawner ignores "poststart" and "poststop", which the agent runs.
+    stage: str
+    # The arguments of execve(2).
+    path: str
+    args: Sequence[str]
+    env: dict[str, str]
+    timeout_s: int
+
+
+class EditSettings(TypedDict):
+    """The container edits of devices that are no variables, mounts or groups: see `containers/edits.py`."""
+
+    devices: Sequence[DeviceFile]
+    hooks: Sequence[HookSettings]
+    # If there are hooks, an existing folder with a config.json and an empty directory `rootfs`.
+    bundle: str
+    # The OCI state that hooks read from stdin, without "status" and "pid".
+    state: Mapping[str, str]
+
+
 class StreamSettings(TypedDict):
     """The standard streams of an interactive command, which is one that `kubectl exec` runs."""
 

@@ -11,6 +11,7 @@ from typing import NotRequired, TypedDict
 
 from orchestra_agent.runtime.spawner.protocol.request_parts import (
     DockerSettings,
+    EditSettings,
     LimitValues,
     MountRow,
     SecuritySettings,
@@ -135,6 +136,8 @@ class StartOptions(TypedDict):
     security: SecuritySettings | None
     # None for a container without Docker options.
     docker: DockerSettings | None
+    # None unless a device plugin or a CDI spec gives the container device files or hooks.
+    edits: EditSettings | None
 
 
 class StartRequest(PodRequest, ContainerRequest, StartOptions):

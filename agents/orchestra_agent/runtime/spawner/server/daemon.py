@@ -420,12 +420,13 @@ class Spawner(state.Serializable):
         return {
             "ok": True,
             "isolated": self.is_isolated,
-            # The next four keys announce features that older spawners lack: hiding the node's files from a
-            # pod under a Pod Security level, AppArmor profiles, mount propagation, and Docker options.
+            # The next five keys announce features that older spawners lack: hiding the node's files from a
+            # pod under a Pod Security level, AppArmor profiles, mount propagation, Docker options, and CDI.
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
             "docker": True,
+            "edits": True,
             "why_no_users": why_no_user_namespaces,
             # Why containers get a read-only root file system instead of a writable overlayfs, or "".
             "read_only": node_rootfs.why_no_overlay if node_rootfs is not None else "",

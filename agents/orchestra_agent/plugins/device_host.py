@@ -1,0 +1,31 @@
+"""The interface through which the managers of device plugins and of DRA drivers use the rest of the agent."""
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from orchestra_agent.masters.node_api import NodeApi
+from orchestra_agent.node.kubelet_root import KubeletRoot
+
+
+class DeviceHost(Protocol):
+    """`device_loader.NodeDevices` implements this."""
+
+    node_name: str
+    root: KubeletRoot
+    api: NodeApi
+
+    def start_task(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
+        """Runs a background task until it returns, or until the agent stops."""
+        ...
+
+    def changed(self) -> None:
+        """Wakes the pods that wait for devices, because a plugin or a device may have become available."""
+        ...
+
+    def report_capacity(self, capacity: dict[str, int], allocatable: dict[str, int]) -> None:
+        """Puts the number of all devices, and of the healthy ones, into the Node's status, by resource."""
+        ...
+
+    def is_ending(self, pod_uid: str) -> bool:
+        """Whether a pod is gone, is being deleted or has finished, so that its devices will soon be free."""
+        ...

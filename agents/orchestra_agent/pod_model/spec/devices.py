@@ -1,0 +1,18 @@
+"""Tells from a pod's manifest whether it may need devices, so that other pods skip the code for them."""
+
+from orchestra.objects.pods.isolation import NVIDIA_HANDLERS
+from orchestra.objects.pods.resources import is_extended
+from orchestra.pb import core
+
+
+def uses_devices(pod: core.Pod) -> bool:
+    """Whether the pod has a ResourceClaim or an extended resource, or asks for NVIDIA's container runtime."""
+    if pod.spec.resourceClaims or has_nvidia_runtime(pod):
+        return True
+    containers = (*pod.spec.initContainers, *pod.spec.containers)
+    return any(is_extended(name) for container in containers for name in container.resources.limits)
+
+
+def has_nvidia_runtime(pod: core.Pod) -> bool:
+    """Whether the pod's RuntimeClass is one of NVIDIA's, which by convention have their handlers' names."""
+    return pod.spec.runtimeClassName in NVIDIA_HANDLERS

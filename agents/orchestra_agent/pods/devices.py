@@ -1,0 +1,152 @@
+"""Gets one pod its devices, from device plugins and from the drivers of its ResourceClaims.
+
+The pod's worker creates a `PodDevices` only for a pod that may need one (`uses_devices`). The sandbox calls
+`prepare`, the container runner calls `complete` and `started` for each run (each start of a container), and
+the worker calls `run_ended` and `release`.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from orchestra.objects.pods.isolation import NAMESPACES
+from orchestra.objects.pods.static_pods import is_static
+from orchestra.pb import core
+from orchestra_agent.plugins.cdi import bundles, nvidia
+from orchestra_agent.plugins.cdi.edits import ContainerEdits
+from orchestra_agent.plugins.cdi.folders import read_spec_files
+from orchestra_agent.plugins.cdi.injection import inject
+from orchestra_agent.plugins.cdi.resolution import resolve
+from orchestra_agent.plugins.contract import DeviceFailure, DevicesRefused
+from orchestra_agent.plugins.device_loader import NodeDevices
+from orchestra_agent.plugins.devices import allocation
+from orchestra_agent.pod_model.lifecycle import events
+from orchestra_agent.pod_model.lifecycle.states import PodState, Stage
+from orchestra_agent.pod_model.spec.devices import has_nvidia_runtime
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.runtime.contract import ContainerSpec
+from orchestra_agent.volumes.directory import PodDirectory
+
+
+class PodDevices:
+    """The devices of one pod. `send` passes an event to the pod's state machine."""
+
+    def __init__(
+        self,
+        pod: core.Pod,
+        state: PodState,
+        context: WorkerContext,
+        node: NodeDevices,
+        directory: PodDirectory,
+        send: Callable[[events.Event], None],
+    ) -> None:
+        # Nothing that is read from the manifest can change.
+        self._pod = pod
+        self._uid = pod.metadata.uid
+        self._state = state
+        self._context = context
+        self._node = node
+        self._send = send
+        # The folder with the OCI bundle of each run that has hooks. The spawner needs it without symlinks.
+        self._bundles = directory.path.resolve() / "bundles"
+        # Keeps the creation of a bundle, its hooks and its removal in order.
+        self._using_bundles = asyncio.Lock()
+        self._is_rejected = False
+
+    async def prepare(self) -> bool:
+        """Waits until the pod has its devices. Returns False if it is rejected, or stops meanwhile."""
+        if not await self._node.retry(self._allocate, self._report_allocation, self._is_opening):
+            return False
+        if not self._pod.spec.resourceClaims:
+            return True
+        claims = await self._node.load_claims()
+        return await self._node.retry(
+            partial(claims.prepare, self._pod), self._report_claims, self._is_opening
+        )
+
+    def stop_waiting(self) -> None:
+        """Makes `prepare` notice that the pod is stopping. A call to a plugin is awaited first."""
+        self._node.changed()
+
+    def _is_opening(self) -> bool:
+        return self._state.stage is Stage.OPENING and not self._is_rejected
+
+    async def _allocate(self) -> None:
+        try:
+            if self._node.devices is not None:
+                await self._node.devices.allocate(self._pod)
+        except DevicesRefused as error:
+            self._is_rejected = True
+            message = f"{events.REJECTED}Allocate failed due to {error}, which is unexpected"
+            self._send(events.PodFailed("UnexpectedAdmissionError", message))
+
+    def _report_allocation(self, why: str) -> None:
+        self._send(
+            events.SandboxFailed(f"Failed to allocate devices: {why}", device_reason="FailedAllocateDevices")
+        )
+
+    def _report_claims(self, why: str) -> None:
+        message = f"Failed to prepare dynamic resources: {why}"
+        self._send(events.SandboxFailed(message, device_reason="FailedPrepareDynamicResources"))
+
+    async def complete(self, spec: ContainerSpec, container: core.Container, run: int) -> ContainerSpec:
+        """Returns the runtime's description of a run, with its devices. Raises: DeviceFailure, OSError."""
+        manager = self._node.devices
+        responses = [] if manager is None else await manager.before_start(self._uid, container.name)
+        edits = sum(map(allocation.edits_of, responses), ContainerEdits())
+        names = [name for response in responses for name in allocation.cdi_devices_of(response)]
+        if container.resources.claims:
+            claims = await self._node.load_claims()
+            if self._uid not in claims.pod_uids():
+                # A release without DRA has started the pod.
+                await claims.prepare(self._pod)
+            names += claims.cdi_devices(self._uid, container)
+        # What a plugin or a driver has granted replaces the container's own wish, which in CUDA's images is
+        # "all".
+        if not names and has_nvidia_runtime(self._pod) and not is_static(self._pod):
+            names = nvidia.visible_devices({**spec.environment, **dict(edits.env)})
+        edits = edits.without({each.name for each in container.env}, {each.target for each in spec.mounts})
+        async with self._using_bundles:
+            return await asyncio.to_thread(
+                self._inject, spec, edits, names, self._bundle(container.name, run)
+            )
+
+    def _inject(
+        self, spec: ContainerSpec, edits: ContainerEdits, names: list[str], bundle: Path
+    ) -> ContainerSpec:
+        if names:
+            try:
+                edits += resolve(names, read_spec_files())
+            except DeviceFailure as error:
+                raise DeviceFailure(f"CDI device injection failed: {error}{nvidia.advice(names)}") from None
+        can_mount = self._context.runtime.isolation == NAMESPACES
+        return inject(spec, edits, self._node.root, bundle, can_mount=can_mount)
+
+    async def started(self, container: str, run: int, pid: int) -> None:
+        """Runs the poststart hooks of a run."""
+        await self._run_hooks(partial(bundles.run_poststart, self._bundle(container, run), pid))
+
+    async def run_ended(self, container: str, run: int) -> None:
+        """Runs the poststop hooks of a run that has exited, or has failed to start."""
+        await self._run_hooks(partial(bundles.finish, self._bundle(container, run)))
+
+    async def release(self) -> None:
+        """Frees the devices of a pod whose containers have ended. Waits until its claims are unprepared."""
+        await self._run_hooks(partial(bundles.finish_all, self._bundles))
+        if self._node.devices is not None:
+            await self._node.devices.release(self._uid)
+        if self._node.claims is not None:
+            await self._node.retry(partial(self._node.claims.unprepare, self._uid), self._report_unprepare)
+
+    def _report_unprepare(self, why: str) -> None:
+        message = f"Failed to unprepare dynamic resources: {why}"
+        self._context.record(self._pod, "Warning", "FailedUnprepareDynamicResources", message)
+
+    def _bundle(self, container: str, run: int) -> Path:
+        return self._bundles / f"{self._uid}.{container}.{run}"
+
+    async def _run_hooks(self, run: Callable[[], list[str]]) -> None:
+        async with self._using_bundles:
+            for failure in await asyncio.to_thread(run):
+                self._context.record(self._pod, "Warning", "FailedDeviceHook", failure)
