@@ -1,4 +1,4 @@
-"""The informers of `volume_caches.py` and that of VolumeAttachments, indexed by the CSI volumes.
+"""The informers of `volume_caches.py` and those of VolumeAttachments and CSINodes, indexed by CSI volume.
 
 The attach/detach controller and the scheduler's volume limits use them. A volume's *unique name* consists of
 its driver and its handle (see `objects/volumes/csi.py`).
@@ -6,7 +6,7 @@ its driver and its handle (see `objects/volumes/csi.py`).
 
 from typing import TYPE_CHECKING
 
-from orchestra.objects.kinds import VOLUME_ATTACHMENT
+from orchestra.objects.kinds import CSI_NODE, VOLUME_ATTACHMENT
 from orchestra.objects.volumes import csi
 from orchestra.pb import storage
 from orchestra.store.volume_caches import VolumeCaches
@@ -25,6 +25,7 @@ class AttachmentCaches(VolumeCaches):
     def __init__(self, informers: "Informers") -> None:
         super().__init__(informers)
         self.attachments = informers.of(VOLUME_ATTACHMENT)
+        self.csi_nodes = informers.of(CSI_NODE)
         self.volumes.add_index(_BY_UNIQUE_NAME, lambda volume: _unless_empty(csi.unique_name_of(volume)))
         self.attachments.add_index(_BY_UNIQUE_NAME, lambda each: _unless_empty(_annotated_name(each)))
         self.attachments.add_index(

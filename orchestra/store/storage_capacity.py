@@ -106,6 +106,9 @@ class CapacityTracker:
         # alphabetically first of its `nodeTopology.matchLabels`, so that a lookup by a node's labels skips
         # the objects of other nodes. Without `matchLabels`, the label key and value are both "".
         self._csi_capacities: dict[str, dict[str, dict[str, dict[str, _CsiCapacity]]]] = {}
+        # An unbound claim's uid -> the nodes for which its provisioner has recently refused to create a
+        # volume.
+        self._refused_nodes: dict[str, set[str]] = {}
         for obj in objects:
             self.object_changed(None, obj)
 
@@ -168,6 +171,16 @@ class CapacityTracker:
                 self.assume_claim(new, node)
         elif old is not None and (new is None or volumes.SELECTED_NODE in old.metadata.annotations):
             self.forget_claim(_claim_id(old))
+        if old is not None and (new is None or new.spec.volumeName):
+            self._refused_nodes.pop(_claim_id(old), None)
+        elif old is not None and (refused := refused_node(old, new)):
+            earlier = self.refused_nodes(old)
+            # A refused node is selected again only if no other fits. The others then get another turn.
+            self._refused_nodes[_claim_id(old)] = {refused} if refused in earlier else {refused, *earlier}
+
+    def refused_nodes(self, claim: storage.PersistentVolumeClaim) -> set[str]:
+        """Returns the nodes for which a claim's provisioner has recently refused to create its volume."""
+        return self._refused_nodes.get(_claim_id(claim), set())
 
     def _csi_capacity_changed(self, obj: storage.CSIStorageCapacity, *, exists: bool) -> None:
         if not obj.HasField("nodeTopology"):
@@ -289,6 +302,16 @@ class CapacityTracker:
         if any(self.available_bytes(demand) >= demand.requested_bytes for demand in demands):
             del self._unmet_demands[node]
             self._on_room()
+
+
+def refused_node(old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None) -> str:
+    """Returns the node that a provisioner refuses with this change of a claim, or "" if it refuses none.
+
+    A provisioner does that by removing the annotation SELECTED_NODE, for example if the node's zone is full.
+    """
+    if old is None or new is None or new.spec.volumeName or volumes.SELECTED_NODE in new.metadata.annotations:
+        return ""
+    return old.metadata.annotations.get(volumes.SELECTED_NODE, "")
 
 
 def _claim_id(claim: storage.PersistentVolumeClaim) -> str:

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 _BY_CLAIM = "volume-claim"
 _BY_VOLUME = "volume-name"
 _FREE_BY_CLASS = "free-class"
+# The index of pods by claim lists all pods that have any claim under this value. It is no claim's key.
+_ANY_CLAIM = "*"
 
 
 class VolumeCaches:
@@ -32,7 +34,7 @@ class VolumeCaches:
         self.classes = informers.of(STORAGE_CLASS)
         self.informers = (self.pods, self.claims, self.volumes, self.classes)
         # `sparse` lets the informer skip `claim_keys` for a pod without claims, until the pod's spec changes.
-        self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
+        self.pods.add_index(_BY_CLAIM, _pod_index_values, sparse=True)
         # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])
         self.volumes.add_index(
@@ -58,6 +60,10 @@ class VolumeCaches:
         """The pods that use a claim."""
         return self.pods.by_index(_BY_CLAIM, key)
 
+    def pods_with_claims(self) -> list[core.Pod]:
+        """The pods that use any claim."""
+        return self.pods.by_index(_BY_CLAIM, _ANY_CLAIM)
+
     def volumes_for(self, key: str) -> list[storage.PersistentVolume]:
         """The volumes whose claimRef names a claim. If `key` is UNBOUND, the volumes without a claimRef."""
         return self.volumes.by_index(_BY_CLAIM, key)
@@ -69,3 +75,8 @@ class VolumeCaches:
     def claims_for(self, volume_name: str) -> list[storage.PersistentVolumeClaim]:
         """The claims with this `spec.volumeName`. For UNBOUND, the claims without one."""
         return self.claims.by_index(_BY_VOLUME, volume_name)
+
+
+def _pod_index_values(pod: core.Pod) -> list[str]:
+    keys = matching.claim_keys(pod)
+    return [*keys, _ANY_CLAIM] if keys else keys

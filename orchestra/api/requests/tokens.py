@@ -12,12 +12,24 @@ master that runs the controllers. The object store's `review_dispatcher` runs ad
 ValidatingAdmissionPolicies.
 """
 
+import contextlib
 from collections.abc import Sequence
 from typing import Final
 
-from orchestra.base.errors import BadRequest, Forbidden
+from orchestra.base.errors import BadRequest, Forbidden, NotFound
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
-from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObject, kind_of
+from orchestra.objects import volumes
+from orchestra.objects.kinds import (
+    CSI_DRIVER,
+    NODE,
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    SECRET,
+    SERVICE_ACCOUNT,
+    ApiObject,
+    kind_of,
+)
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of, projected_tokens
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import authentication, core
@@ -47,8 +59,38 @@ def check_audiences_and_lifetime(audiences: Sequence[str], seconds: int) -> None
         raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
 
 
-def check_node_token(node: str, bound: ApiObject | None, request: authentication.TokenRequestSpec) -> None:
-    """Raises Forbidden unless a node's request matches a projected token volume of one of its own pods."""
+async def pod_has_audience(objects: ObjectStore, pod: core.Pod, audience: str) -> bool:
+    """Whether a projected volume of a pod, or the CSIDriver of one of its volumes, asks for such a token.
+
+    The audience "" stands for the default one. The pod's node may request only these tokens for the pod.
+    """
+    if any(each.audience == audience for each in projected_tokens(pod)):
+        return True
+    for volume in pod.spec.volumes:
+        with contextlib.suppress(NotFound):
+            if name := await _csi_driver_name(objects, pod, volume):
+                driver = await objects.get(CSI_DRIVER, "", name)
+                if any(each.audience == audience for each in driver.spec.tokenRequests):
+                    return True
+    return False
+
+
+async def _csi_driver_name(objects: ObjectStore, pod: core.Pod, volume: core.Volume) -> str:
+    """Returns the CSI driver of a pod's inline volume or bound claim, or "". Raises: NotFound."""
+    name = volumes.claim_name(pod, volume)
+    if not name:
+        return volume.volumeSource.csi.driver
+    claim = await objects.get(PERSISTENT_VOLUME_CLAIM, pod.metadata.namespace, name)
+    if not claim.spec.volumeName:
+        return ""
+    bound = await objects.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+    return bound.spec.persistentVolumeSource.csi.driver if volumes.are_bound(claim, bound) else ""
+
+
+async def check_node_token(
+    objects: ObjectStore, node: str, bound: ApiObject | None, request: authentication.TokenRequestSpec
+) -> None:
+    """Raises Forbidden unless a node requests a token that a volume of one of its own pods asks for."""
     audiences = list(request.audiences) or [""]
     # `POD.message` is the protobuf class of pods.
     if not isinstance(bound, POD.message):
@@ -62,7 +104,7 @@ def check_node_token(node: str, bound: ApiObject | None, request: authentication
         raise Forbidden("node requested token bound to a pod scheduled on a different node")
     if len(audiences) > 1:
         raise Forbidden("node may only request 0 or 1 audiences")
-    if all(each.audience != audiences[0] for each in projected_tokens(bound)):
+    if not await pod_has_audience(objects, bound, audiences[0]):
         raise Forbidden(f'audience "{audiences[0]}" not found in pod spec volume')
 
 

@@ -102,8 +102,8 @@ class _Tokens:
         # agent (like the kubelet), and otherwise "".
         caller = CALLER.get()
         if caller.user.node:
-            # A node may request only a token that a projected volume of one of its own pods asks for.
-            check_node_token(caller.user.node, bound, spec)
+            # A node may request only a token that a volume of one of its own pods asks for.
+            await check_node_token(self._objects, caller.user.node, bound, spec)
         # Unlike in Kubernetes, a token that a node requests records as its `holder` the ID of the credential
         # with which the node authenticated. Revoking that credential also invalidates the token.
         node_credential_id = caller.credential if caller.user.node else ""

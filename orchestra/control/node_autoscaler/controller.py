@@ -50,12 +50,12 @@ from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CONFIG_MAP, NODE, POD, ApiObject, name_of
 from orchestra.pb import core, meta
+from orchestra.store.attachment_caches import AttachmentCaches
 from orchestra.store.events import EventType
 from orchestra.store.informer import BY_NODE
 from orchestra.store.objects.authors import controller_author, writing_as
 from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 from orchestra.store.storage_capacity import CapacityTracker
-from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ScalableObject
@@ -144,7 +144,7 @@ class NodeAutoscaler:
         self._provider = provider
         self._is_master = is_master
         # Creates the helper that works out on which nodes a pod's PersistentVolumeClaims allow it to run.
-        self._new_pod_claims = partial(PodClaims, VolumeCaches(context.informers), space=space)
+        self._new_pod_claims = partial(PodClaims, AttachmentCaches(context.informers), space=space)
         self._informers = context.informers
         self._changed = asyncio.Event()
         # The provider's current run. Only one runs at a time.

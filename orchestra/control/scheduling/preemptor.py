@@ -12,7 +12,7 @@ generator that yields wherever it may be paused, and returns a T.
 
 import math
 from collections import Counter, OrderedDict
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from functools import partial
 from typing import Final
 
@@ -23,6 +23,7 @@ from orchestra.control.scheduling.algorithm.preemption import (
     Preemption,
     choose_preemption_in_steps,
     make_occupant,
+    preempt_exactly,
     why_preemption_cannot_help,
 )
 from orchestra.control.scheduling.algorithm.resource_fit import NodeReasons
@@ -132,6 +133,19 @@ class Preemptor:
                     self._failed_searches.add(search)
                 return found
             view.node_index.work_budget.spend(_DRY_RUN_UNITS)
+
+    def plan_for_claim(
+        self, cache: SchedulerCache, pod: core.Pod, shape: PodShape, users: Sequence[core.Pod]
+    ) -> Preemption | None:
+        """Returns a preemption that takes a pod's ReadWriteOncePod claims from their `users`, or None."""
+        uids = {each.metadata.uid for each in users}
+        node = cache.view.node_of(users[0].metadata.uid)
+        if node is None or not self.may_preempt(pod):
+            return None
+        occupants = self._occupants(cache, pod.spec.priority, {}, node)
+        victims = [each for each in occupants if each.pod.metadata.uid in uids]
+        # Each user must have a lower priority, and as in Kubernetes, all victims must be on one node.
+        return preempt_exactly(cache.cycle, shape, node, victims) if len(victims) == len(uids) else None
 
     def _unhelpful_nodes(self, view: ClusterView, shape: PodShape) -> NodeReasons:
         cache_key = shape.priority, shape.requests, shape.host_ports

@@ -58,15 +58,15 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, reservation_key
-from orchestra.pb import core
-from orchestra.store.change_detection import STATUS
+from orchestra.pb import core, storage
+from orchestra.store.attachment_caches import AttachmentCaches
+from orchestra.store.change_detection import NO_PART, STATUS
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer, Informers, latest
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import SCHEDULER
 from orchestra.store.objects.worker_pool import run_workers
-from orchestra.store.storage_capacity import CapacityTracker
-from orchestra.store.volume_caches import VolumeCaches
+from orchestra.store.storage_capacity import CapacityTracker, refused_node
 
 if TYPE_CHECKING:
     from orchestra.control.scheduling.device_claims import DeviceClaims
@@ -118,7 +118,7 @@ class Scheduler:
         self._recorder = recorder
         self._clock = clock
         self._wake = asyncio.Event()
-        self._volumes = VolumeCaches(informers)
+        self._volumes = AttachmentCaches(informers)
         self._preemptor = Preemptor(objects, informers, recorder)
         self._policies = informers.of(NETWORK_POLICY)
         # Finds the NetworkPolicies that select a pod.
@@ -141,7 +141,9 @@ class Scheduler:
         ):
             informer.subscribe(self.space.object_changed)
         self._policies.subscribe(self._policy_changed)
-        self._volumes.claims.subscribe(partial(self._storage_changed, claim_key))
+        self._volumes.claims.subscribe(self._claim_changed)
+        self._volumes.attachments.subscribe(self._volume_limits_changed, parts=NO_PART)
+        self._volumes.csi_nodes.subscribe(self._volume_limits_changed)
         # `reservation_key` returns the key of the claim in a volume's spec.claimRef, or UNBOUND.
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
         self._volumes.classes.subscribe(lambda old, new: self._retry_pods_of_claim(UNBOUND))
@@ -194,6 +196,24 @@ class Scheduler:
             self._queue.retry_unschedulable(self._clock.monotonic_ns())
             self._wake.set()
 
+    def _claim_changed(
+        self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
+    ) -> None:
+        key = claim_key(latest(old, new))
+        if not refused_node(old, new):
+            self._retry_pods_of_claim(key)
+            return
+        # These pods wait for their back-off, because the provisioner may refuse every node again and again.
+        for pod in self._volumes.pods_using(key):
+            self._queue.retry_soon(name_of(pod), self._clock.monotonic_ns())
+            self._wake.set()
+
+    def _volume_limits_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Retries the unschedulable pods after a CSINode has changed or a VolumeAttachment has gone."""
+        if old is not None:
+            self._queue.retry_unschedulable(self._clock.monotonic_ns())
+            self._wake.set()
+
     def _storage_changed(self, key_of: Callable[[ObjectT], str], old: ObjectT, new: ObjectT) -> None:
         self._retry_pods_of_claim(key_of(latest(old, new)))
 
@@ -226,7 +246,7 @@ class Scheduler:
         # `budgets` is the informer of the PodDisruptionBudgets. `_volumes.informers` includes the pods' one.
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._csi_informers
         informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others)
-        for informer in informers:
+        for informer in (*informers, self._volumes.attachments, self._volumes.csi_nodes):
             if informer is not self._pods:
                 await informer.synced.wait()
 
@@ -430,6 +450,8 @@ class Scheduler:
             # `needs.selected_node` is that node according to the selected-node annotation of the claims.
             previous = view.nodes.get(previous_name or needs.selected_node)
             with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
+                if needs.avoided:
+                    constrained = cycle.preferring(constrained, view.nodes.keys() - needs.avoided)
                 if previous is not None and cycle.rejection_reason(constrained, previous) is None:
                     node = previous.name
                 else:
@@ -445,6 +467,10 @@ class Scheduler:
                     node = preemption.node
                 else:
                     rejected_shape = constrained
+        elif needs.exclusive_users:
+            constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
+            preemption = self._preemptor.plan_for_claim(cache, pod, constrained, needs.exclusive_users)
+            node = preemption.node if preemption else None
         cache.previous_nodes.pop(uid, None)
         if node is not None:
             # `as_placed` drops the node affinity, which no longer matters. A DaemonSet's pods differ only in

@@ -15,16 +15,18 @@ from dataclasses import field
 from typing import Final
 
 from orchestra.base.records import dataclass
+from orchestra.control.scheduling import volume_limits
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.objects import volumes
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
+from orchestra.store.attachment_caches import AttachmentCaches
 from orchestra.store.storage_capacity import UNLIMITED, CapacityTracker, DiskDemand
-from orchestra.store.volume_caches import VolumeCaches
 
 NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
 NO_SPACE: Final = "node(s) did not have enough free storage"
+TOO_MANY_VOLUMES: Final = "node(s) exceed max volume count"
 
 
 @dataclass(slots=True)
@@ -42,6 +44,10 @@ class VolumeNeeds:
     refused: list[DiskDemand] = field(default_factory=list)
     # The message for an Event if an unbound claim will have to wait for an external provisioner, or "".
     provisioner_message: str = ""
+    # The nodes to choose only if no other fits: they lack a CSI driver, or its provisioner has refused them.
+    avoided: set[str] = field(default_factory=set)
+    # The pods that use one of the ReadWriteOncePod claims. If there are any, they are the only `obstacle`.
+    exclusive_users: list[core.Pod] = field(default_factory=list)
 
     @property
     def selected_node(self) -> str:
@@ -58,7 +64,9 @@ class PodClaims:
     without any measurement of free disk space, and without CSIStorageCapacity objects.
     """
 
-    def __init__(self, caches: VolumeCaches, view: ClusterView, space: CapacityTracker | None = None) -> None:
+    def __init__(
+        self, caches: AttachmentCaches, view: ClusterView, space: CapacityTracker | None = None
+    ) -> None:
         self.space = space or CapacityTracker(
             [*caches.classes.list(), *caches.volumes.list(), *caches.claims.list()]
         )
@@ -71,14 +79,31 @@ class PodClaims:
         The pod must not be on any node of the view, or it would count as another user of its own claims.
         """
         needs = VolumeNeeds()
-        for name in volumes.claim_names(pod):
+        names = volumes.claim_names(pod)
+        if not names:
+            return needs
+        for name in names:
             claim = self._caches.claims.get(pod.metadata.namespace, name)
             why = "not found" if claim is None else self._add_claim(needs, pod, claim)
             if why:
                 return VolumeNeeds(f'persistentvolumeclaim "{name}" {why}')
         if without_volume := [claim for claim in needs.unbound if not self._prebound_volumes(claim)]:
             self._add_claims_without_volume(needs, without_volume)
+        self._add_drivers(needs, pod)
         return needs
+
+    def _add_drivers(self, needs: VolumeNeeds, pod: core.Pod) -> None:
+        """Adds the constraints and the preferences that come from the CSI drivers of a pod's claims."""
+        wanted = volume_limits.volumes_by_driver(self._caches, matching.claim_keys(pod))
+        if not wanted:
+            return
+        if full := volume_limits.full_nodes(self._caches, self._view, wanted):
+            needs.nodes.append((frozenset(self._view.nodes.keys() - full), TOO_MANY_VOLUMES))
+        # While a volume is being provisioned for a node, the pod must stay there.
+        if not needs.selected_node:
+            needs.avoided = volume_limits.nodes_without_drivers(self._caches, self._view, wanted)
+            for claim in needs.unbound:
+                needs.avoided |= self.space.refused_nodes(claim)
 
     def _prebound_volumes(self, claim: storage.PersistentVolumeClaim) -> list[storage.PersistentVolume]:
         """Returns the volumes whose claimRef names this claim, and that the claim can be bound to."""
@@ -101,7 +126,7 @@ class PodClaims:
             volume = next(iter(self._prebound_volumes(claim)), None)
             # `waits_for_pod` is true if the class has WaitForFirstConsumer or uses the built-in provisioner.
             if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
-                return f"is not bound: see `orchestra describe pvc {claim.metadata.name}`"
+                return _why_unbound(claim, self._caches.class_of(claim))
             needs.unbound.append(claim)
         if volume is not None:
             # A volume is "held" while it is being erased or has the annotation orchestra.dev/hold, as during
@@ -109,7 +134,8 @@ class PodClaims:
             if hold_reason := volumes.why_held(volume):
                 return f"waits: {hold_reason}"
             needs.nodes.append(self._nodes_of(volume, claim.metadata.name))
-        return self._add_sharing(needs, claim, is_bound=volume is not None)
+        self._add_sharing(needs, claim, is_bound=volume is not None)
+        return ""
 
     def _nodes_of(self, volume: storage.PersistentVolume, claim: str) -> tuple[frozenset[str], str]:
         """Returns the nodes that can reach a volume, and the rejection reason for all other nodes."""
@@ -121,23 +147,26 @@ class PodClaims:
 
     def _add_sharing(
         self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim, *, is_bound: bool
-    ) -> str:
+    ) -> None:
         """Restricts the pod to the node of the claim's other pods, if the access modes demand it.
 
-        Pods must also share a node while their claim has no volume yet. Returns why the pod cannot use the
-        claim at all, or "".
+        Pods must also share a node while their claim has no volume yet. A ReadWriteOncePod claim cannot be
+        shared at all.
         """
         modes = list(claim.spec.accessModes)
+        name = claim.metadata.name
         if is_bound and ("ReadWriteMany" in modes or "ReadOnlyMany" in modes):
-            return ""
+            return
         for other in self._caches.pods_using(matching.claim_key(claim)):
-            if node := self._view.node_of(other.metadata.uid):
-                if "ReadWriteOncePod" in modes:
-                    return f"is ReadWriteOncePod, and the pod {other.metadata.name} uses it"
-                reason = f'node(s) couldn\'t share claim "{claim.metadata.name}" with its pods on {node}'
+            node = self._view.node_of(other.metadata.uid)
+            if node and "ReadWriteOncePod" in modes:
+                needs.exclusive_users.append(other)
+                why = f"is ReadWriteOncePod, and the pod {other.metadata.name} uses it"
+                needs.obstacle = f'persistentvolumeclaim "{name}" {why}'
+            elif node:
+                reason = f'node(s) couldn\'t share claim "{name}" with its pods on {node}'
                 needs.nodes.append((frozenset([node]), reason))
-                break
-        return ""
+                return
 
     def _add_claims_without_volume(
         self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]
@@ -167,6 +196,7 @@ class PodClaims:
         if why := matching.why_not_provisioned(claim, storage_class):
             if not matching_volumes:
                 needs.obstacle = f'no persistentvolume suits the claim "{name}", and {why}'
+                needs.exclusive_users.clear()
             return _ClaimOptions(matching_volumes)
         if volumes.is_external(storage_class) and not matching_volumes:
             needs.provisioner_message = (
@@ -206,6 +236,14 @@ class PodClaims:
                 needs.refused.append(demand)
                 return False
         return True
+
+
+def _why_unbound(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass | None) -> str:
+    """Explains why a claim that does not wait for a pod has no volume."""
+    hint = f"see `orchestra describe pvc {claim.metadata.name}`"
+    if storage_class is not None and volumes.is_external(storage_class):
+        return f"{matching.waiting_for_provisioner_message(storage_class)}: {hint}"
+    return f"is not bound: {hint}"
 
 
 @dataclass(frozen=True, slots=True)

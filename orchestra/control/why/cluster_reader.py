@@ -151,6 +151,8 @@ class ClusterReader:
                 kinds.STORAGE_CLASS,
                 kinds.CSI_DRIVER,
                 kinds.CSI_STORAGE_CAPACITY,
+                kinds.CSI_NODE,
+                kinds.VOLUME_ATTACHMENT,
             )
             objects = [each for kind in listed for each in await self.with_manifests(kind)]
             objects += await self.stored(kinds.PERSISTENT_VOLUME_CLAIM)

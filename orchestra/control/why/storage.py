@@ -1,7 +1,7 @@
 """The PersistentVolumeClaims and volumes in the scheduling simulation of `orchestra why`.
 
 That command explains why a pod gets no node. The real scheduler reads claims, volumes and StorageClasses
-from informers, through the lookups of `VolumeCaches`. `ListedStorage` offers the same lookups for objects
+from informers, through the lookups of `AttachmentCaches`. `ListedStorage` offers the same ones for objects
 that were listed once, so the scheduler's own volume checks (`PodClaims`) can run on them.
 
 A *draft* is a pod or a claim that exists only in the simulation, such as a claim that does not exist yet but
@@ -19,19 +19,27 @@ from orchestra.control.scheduling.volume_constraints import NO_SPACE, PodClaims
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, ObjectT, kind_of
+from orchestra.objects.kinds import (
+    PERSISTENT_VOLUME_CLAIM,
+    VOLUME_ATTACHMENT,
+    ApiObject,
+    Kind,
+    ObjectT,
+    kind_of,
+)
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
+from orchestra.store.attachment_caches import AttachmentCaches
 from orchestra.store.cache import Key, ObjectCache
+from orchestra.store.informer import BY_NODE, node_name
 from orchestra.store.storage_capacity import CapacityTracker
-from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
     from orchestra.store.informer import Informers
 
 
-class ListedStorage(VolumeCaches):
+class ListedStorage(AttachmentCaches):
     """The simulation's claims and volumes. It implements the protocol `advice.model.SimulatedStorage`.
 
     The methods that are context managers change the storage only until their `with` block ends.
@@ -41,7 +49,8 @@ class ListedStorage(VolumeCaches):
         # The free disk space of the nodes.
         self.space = CapacityTracker(objects)
         self._listed: defaultdict[Kind, ObjectCache] = defaultdict(ObjectCache)
-        # VolumeCaches only calls `of` on its argument, so this object can stand in for the informers.
+        self.of(VOLUME_ATTACHMENT).add_index(BY_NODE, node_name)
+        # AttachmentCaches only calls `of` on its argument, so this object can stand in for the informers.
         super().__init__(cast("Informers", self))
         for obj in objects:
             self.of(kind_of(obj)).put(_key(obj), obj)

@@ -130,7 +130,9 @@ def _service_usage(service: core.Service, now_ns: int) -> Amounts:
 
 
 def _volume_claim_usage(claim: "storage.PersistentVolumeClaim", now_ns: int) -> Amounts:
-    size = parse_amounts(claim.spec.resources.requests).get("storage", ZERO)
+    # A request can be lowered during an expansion, but the size that the driver was asked for still counts.
+    amounts = claim.spec.resources.requests, claim.status.allocatedResources
+    size = max(parse_amounts(each).get("storage", ZERO) for each in amounts)
     used = {"persistentvolumeclaims": _ONE, "requests.storage": size}
     return used | {
         storage_class_name_of(claim) + _STORAGE_CLASS_INFIX + name: each for name, each in used.items()

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, ApiObject, Kind, kind_of
 from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.objects.pods.qos import qos_class
+from orchestra.objects.volumes import attributes_classes_of
 from orchestra.pb import core, storage
 
 
@@ -29,17 +30,8 @@ def _crosses_namespaces(pod: core.Pod) -> bool:
 
 
 def _attributes_classes(claim: storage.PersistentVolumeClaim) -> set[str]:
-    """Returns a claim's VolumeAttributesClasses, or {""} if it has none.
-
-    While a claim changes its class, it counts for the requested class, the current class, and the class to
-    which it is being modified.
-    """
-    names = {
-        claim.spec.volumeAttributesClassName,
-        claim.status.currentVolumeAttributesClassName,
-        claim.status.modifyVolumeStatus.targetVolumeAttributesClassName,
-    }
-    return names - {""} or {""}
+    """Returns a claim's VolumeAttributesClasses, or {""} if it has none."""
+    return attributes_classes_of(claim) or {""}
 
 
 SCOPES: Final[Mapping[str, QuotaScope]] = {

@@ -44,6 +44,10 @@ DOCS = {
     },
 }
 _UNSET = "<unset>"
+_RESIZE_STATES = (
+    "ControllerResizeInProgress", "ControllerResizeInfeasible", "NodeResizeInProgress",
+    "NodeResizeInfeasible", "NodeResizePending",
+)  # fmt: skip
 _IMMUTABLE = (
     "spec is immutable after creation except resources.requests and volumeAttributesClassName "
     "for bound claims"
@@ -138,6 +142,11 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         old_bytes = storage_bytes(old.spec.resources.requests)
         if new_bytes < old_bytes and new_bytes <= storage_bytes(old.status.capacity):
             errors.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
+        has_lost_class = old.spec.volumeAttributesClassName and not new.spec.volumeAttributesClassName
+        if has_lost_class and old.status.HasField("currentVolumeAttributesClassName"):
+            value = "empty string" if new.spec.HasField("volumeAttributesClassName") else "nil"
+            why = f"update to {value} is forbidden when status.currentVolumeAttributesClassName is not nil"
+            errors.lenient.forbidden("spec.volumeAttributesClassName", why)
 
     def validate_status_update(
         self, errors: FieldErrors, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
@@ -146,6 +155,8 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
             for name, quantity in sorted(getattr(new.status, field).items()):
                 # Reports a value that is not a valid quantity, or is negative.
                 errors.lenient.quantity(f"status.{field}[{name}]", quantity.string)
+        for _, state in sorted(new.status.allocatedResourceStatuses.items()):
+            errors.lenient.one_of("status.allocatedResourceStatuses", state, _RESIZE_STATES)
 
     def warnings(self, obj: storage.PersistentVolumeClaim) -> Iterator[Violation]:
         from orchestra.objects.validation.pod.warnings import fractional_byte_warnings

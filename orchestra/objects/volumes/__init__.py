@@ -123,6 +123,19 @@ def storage_class_name_of(obj: storage.PersistentVolumeClaim | storage.Persisten
     return obj.spec.storageClassName or obj.metadata.annotations.get(CLASS_ANNOTATION, "")
 
 
+def attributes_classes_of(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> set[str]:
+    """Returns the VolumeAttributesClasses of a volume or a claim.
+
+    A claim whose class is being changed has up to three: the requested one, the current one, and the one that
+    its driver is applying.
+    """
+    names = {obj.spec.volumeAttributesClassName}
+    if isinstance(obj, storage.PersistentVolumeClaim):
+        names.add(obj.status.currentVolumeAttributesClassName)
+        names.add(obj.status.modifyVolumeStatus.targetVolumeAttributesClassName)
+    return names - {""}
+
+
 def names_class(claim: storage.PersistentVolumeClaim) -> bool:
     """Whether a claim specifies its StorageClass. The name "" counts: it asks for a volume of no class."""
     return claim.spec.HasField("storageClassName") or CLASS_ANNOTATION in claim.metadata.annotations

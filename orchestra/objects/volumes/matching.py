@@ -98,6 +98,8 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return f'has the class "{volumes.storage_class_name_of(volume)}"'
     if offered.volumeMode != wanted.volumeMode:
         return f"has the volumeMode {offered.volumeMode}"
+    if offered.volumeAttributesClassName != wanted.volumeAttributesClassName:
+        return f'has the VolumeAttributesClass "{offered.volumeAttributesClassName}"'
     if lacking := set(wanted.accessModes) - set(offered.accessModes):
         return f"lacks the access mode {min(lacking)}"
     if volumes.storage_bytes(offered.capacity) < volumes.storage_bytes(wanted.resources.requests):
@@ -140,7 +142,7 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
 
 def waiting_for_provisioner_message(storage_class: storage.StorageClass) -> str:
     """Returns the message for a claim that waits for an external provisioner, which may not be installed."""
-    return f'waits for the provisioner "{storage_class.provisioner}", which is not part of Orchestra'
+    return f'waits for the provisioner "{storage_class.provisioner}" to create its volume'
 
 
 def is_in_topology(storage_class: storage.StorageClass, labels: Mapping[str, str]) -> bool:

@@ -26,6 +26,14 @@ def claim(name: str, mode: str = "ReadWriteOnce", storage_class: str = "") -> st
     return made
 
 
+def csi_node(name: str, limit: int | None = None) -> storage.CSINode:
+    made = storage.CSINode(metadata={"name": name})
+    driver = made.spec.drivers.add(name=DRIVER, nodeID=name)
+    if limit is not None:
+        driver.allocatable.count = limit
+    return made
+
+
 def use_claims(spec: core.PodSpec, *claims: str) -> None:
     for name in claims:
         spec.volumes.add(name=name).volumeSource.persistentVolumeClaim.claimName = name

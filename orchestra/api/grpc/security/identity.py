@@ -18,6 +18,7 @@ from orchestra.api.requests.tokens import (
     MOUNTED_SECONDS,
     admit_token_request,
     check_audiences_and_lifetime,
+    pod_has_audience,
     signed_token,
 )
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
@@ -28,7 +29,6 @@ from orchestra.objects.pods.service_accounts import (
     DEFAULT,
     TOKEN_SECONDS,
     account_of,
-    projected_tokens,
     wants_token,
 )
 from orchestra.objects.pods.static_pods import mirrored_hash
@@ -154,8 +154,12 @@ class IdentityService:
             and not account.automountServiceAccountToken
         ):
             return pb.TokenResponse()
-        if node and pod is not None and not request.audiences and not _has_default_token(pod, account):
-            raise Forbidden(f'the pod "{request.pod}" mounts no token of ServiceAccount "{name}"')
+        if node and pod is not None and not request.audiences:
+            # Automounting usually adds a projected volume, but the pods of Orchestra 0.4.0 lack it.
+            # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
+            is_wanted = wants_token(pod.spec, account) or await pod_has_audience(self._objects, pod, "")
+            if not is_wanted:
+                raise Forbidden(f'the pod "{request.pod}" mounts no token of ServiceAccount "{name}"')
         admission_input = _kubernetes_token_request(request, seconds, pod)
         spec = (await admit_token_request(self._objects, namespace, name, admission_input)).spec
         # A mutating webhook may have changed the audiences and the lifetime.
@@ -189,19 +193,18 @@ class IdentityService:
         """Returns the pod to which the token will be bound. `node` is the calling node, or "".
 
         A node gets a token only for a pod that is scheduled to it, and only for audiences that the pod's
-        projected volumes name. Mirror pods do not count, because a node can create those at will.
+        volumes ask for. Mirror pods do not count, because a node can create those at will.
         Raises: Forbidden.
         """
         with contextlib.suppress(NotFound):
             pod = self._cached(node, POD, request.namespace, request.pod) or await self._objects.get(
                 POD, request.namespace, request.pod
             )
-            audiences = {each.audience for each in projected_tokens(pod)}
             # `mirrored_hash` is empty unless the pod is a mirror pod.
             node_may_request = (
                 pod.spec.nodeName == node
                 and not mirrored_hash(pod)
-                and audiences.issuperset(request.audiences)
+                and all([await pod_has_audience(self._objects, pod, each) for each in set(request.audiences)])
             )
             if (
                 account_of(pod) == request.service_account
@@ -231,15 +234,6 @@ class IdentityService:
         store_without_caller_checks = self._objects.guarded(guards=())
         await create_default_account(store_without_caller_checks, namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
-
-
-def _has_default_token(pod: "core.Pod", account: "core.ServiceAccount") -> bool:
-    """Whether a pod mounts a token without an audience, by automounting or in a projected volume.
-
-    Automounting usually adds such a volume, but pods that were created by Orchestra 0.4.0 lack it.
-    """
-    # `wants_token` evaluates automountServiceAccountToken of the pod, or else of its account.
-    return wants_token(pod.spec, account) or any(not each.audience for each in projected_tokens(pod))
 
 
 def _kubernetes_token_request(

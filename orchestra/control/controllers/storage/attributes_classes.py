@@ -15,7 +15,7 @@ from orchestra.objects.kinds import (
     VOLUME_ATTRIBUTES_CLASS,
     ApiObject,
 )
-from orchestra.objects.volumes import ATTRIBUTES_PROTECTION
+from orchestra.objects.volumes import ATTRIBUTES_PROTECTION, attributes_classes_of
 from orchestra.pb import storage
 from orchestra.store.informer import latest
 
@@ -51,8 +51,9 @@ class AttributesClassesReconciler:
         old: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
         new: storage.PersistentVolume | storage.PersistentVolumeClaim | None,
     ) -> None:
-        if old is not None and old.spec.volumeAttributesClassName:
-            self.queue.add(old.spec.volumeAttributesClassName)
+        if old is not None:
+            for name in sorted(attributes_classes_of(old)):
+                self.queue.add(name)
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Removes the finalizer from a deleted class that is not in use."""
@@ -64,7 +65,7 @@ class AttributesClassesReconciler:
             # The cache must show every claim and volume that was written before the class was deleted. The
             # resourceVersions of all kinds come from one counter, so the class's can be used here.
             await informer.wait_revision(int(attributes_class.metadata.resourceVersion))
-            if any(each.spec.volumeAttributesClassName == key for each in informer.list()):
+            if any(key in attributes_classes_of(each) for each in informer.list()):
                 return DONE
         if ATTRIBUTES_PROTECTION in attributes_class.metadata.finalizers:
             # `unless_gone` ignores NotFound and a failed precondition.

@@ -28,6 +28,7 @@ from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.history.marker import mark_of
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.refs import ObjectName, application_of_pod
+from orchestra.control.insight.why import csi_volumes
 from orchestra.control.insight.why.containers import container_steps, may_lack_port, shared_ports_advice
 from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds, volumes
@@ -37,15 +38,19 @@ from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import WorkloadOrCronJob
+from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
-from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
+from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
 from orchestra.objects.pods.start_order import SERVICE_LABEL, has_start_order_gate
+from orchestra.objects.volumes import csi
+from orchestra.objects.volumes.matching import claim_key
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.revisions import current_replica_set, revision_of
 from orchestra.objects.workloads.rollouts import progress_of
 from orchestra.pb import apps, batch, core, storage
 from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.attachment_caches import AttachmentCaches
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
 
@@ -229,6 +234,11 @@ class CauseChain:
                     each.advice.extend(shared_ports_advice(pod, self._informers.of(kinds.NODE).list()))
                 self._steps.append(each)
         await self._explain_claims(pod, depth + 1)
+        if _waits_on_node(pod):
+            for driver in sorted({each.volumeSource.csi.driver for each in pod.spec.volumes} - {""}):
+                if inline_step := await self._driver_step(pod, driver):
+                    step.text += f" {inline_step.text}"
+                    step.advice.extend(inline_step.advice)
 
     async def _explain_unscheduled(self, pod: core.Pod, step: pb.Step, events: Sequence[pb.Mark]) -> None:
         message = unscheduled_message(pod)
@@ -256,6 +266,44 @@ class CauseChain:
                 self._add_missing(ObjectName(namespace, name, kind.kind), depth)
             elif health.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
                 await self._explain_claim(claim, depth)
+            elif _waits_on_node(pod) and (step := await self._csi_volume_step(pod, claim)):
+                self._add_given(step, claim, depth)
+
+    def _add_given(self, step: pb.Step, obj: ApiObject, depth: int) -> None:
+        step.depth = depth
+        step.ref.CopyFrom(ObjectName.of(obj).ref)
+        self._steps.append(step)
+
+    async def _driver_step(self, pod: core.Pod, driver: str) -> pb.Step | None:
+        """Explains that a pod's node lacks a CSI driver, if the caller may see that."""
+        node = await self._find_if_visible(kinds.NODE, "", pod.spec.nodeName)
+        if node is None or not await self._permissions.may_list(kinds.CSI_NODE):
+            return None
+        return csi_volumes.driver_step(driver, node, self._find(kinds.CSI_NODE, "", pod.spec.nodeName))
+
+    async def _csi_volume_step(self, pod: core.Pod, claim: storage.PersistentVolumeClaim) -> pb.Step | None:
+        """Explains that a bound claim's CSI volume waits for its driver or its attachment on a pod's node."""
+        volume = await self._find_if_visible(kinds.PERSISTENT_VOLUME, "", claim.spec.volumeName)
+        if volume is None or not csi.is_csi(volume):
+            return None
+        driver = volume.spec.persistentVolumeSource.csi.driver
+        if step := await self._driver_step(pod, driver):
+            return step
+        is_attachable = csi.needs_attachment(self._find(kinds.CSI_DRIVER, "", driver))
+        if not is_attachable or not await self._permissions.may_list(kinds.VOLUME_ATTACHMENT):
+            return None
+        caches = AttachmentCaches(self._informers)
+        attachments = caches.attachments_of(csi.unique_name_of(volume))
+        users = [each for each in caches.pods_using(claim_key(claim)) if each.status.phase not in FINISHED]
+        nodes = {each.spec.nodeName: self._find(kinds.NODE, "", each.spec.nodeName) for each in attachments}
+        return csi_volumes.attachment_step(
+            pod,
+            volume,
+            attachments,
+            self._now_ns,
+            nodes_with_users={each.spec.nodeName for each in users},
+            down_nodes={name for name, node in nodes.items() if node is None or not is_ready(node)},
+        )
 
     def _add_missing(self, name: ObjectName, depth: int) -> None:
         self._steps.append(pb.Step(depth=depth, ref=name.ref, state=pb.BAD, text="It does not exist."))
@@ -266,6 +314,16 @@ class CauseChain:
     async def _explain_claim(self, claim: storage.PersistentVolumeClaim, depth: int) -> None:
         volume = self._volume_of(claim)
         state, status, _ = health.of_claim(claim, volume)
+        if state == pb.IDLE:
+            awaited = csi_volumes.provisioning_step(claim, self._now_ns)
+        elif state == pb.WELL and volume is not None and csi.is_csi(volume):
+            awaited = csi_volumes.change_step(claim, volume.spec.persistentVolumeSource.csi.driver)
+        else:
+            awaited = None
+        if awaited is not None:
+            step = await self._add_step(claim, depth, awaited.state, awaited.text)
+            step.advice.extend(awaited.advice)
+            return
         # A claim is IDLE while it is not bound to a volume. With warning Events, it is shown as BAD.
         if state == pb.IDLE:
             events = await self._events(claim)
@@ -289,6 +347,11 @@ class CauseChain:
         # A ready node with findings is shown as BUSY, so that it does not appear fully healthy.
         if state == pb.WELL and step.advice:
             step.state = pb.BUSY
+
+
+def _waits_on_node(pod: core.Pod) -> bool:
+    """Whether a pod has a node and has not started yet, so that it may be waiting for its volumes."""
+    return bool(pod.spec.nodeName) and pod.status.phase == "Pending"
 
 
 def _add_findings(step: pb.Step, findings: Iterable[Finding]) -> None:

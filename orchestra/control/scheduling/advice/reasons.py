@@ -304,6 +304,7 @@ def _generic_reason(message: str) -> RejectionReason:
         ("couldn't", "cannot"),
         ("could not", "cannot"),
         ("had", "has"),
+        ("exceed", "would exceed its"),
     ):
         if text.startswith(f"{past} "):
             text = present + text.removeprefix(past)

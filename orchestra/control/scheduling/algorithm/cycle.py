@@ -19,7 +19,8 @@ the event loop and repeats the call, which finds the caches partly filled.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -147,6 +148,12 @@ class SchedulingCycle:
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
         return volumes.apply_volume_constraints(by_reason, shape, nodes)
+
+    def preferring(self, shape: PodShape, nodes: Iterable[str]) -> PodShape:
+        """Returns the shape restricted to these nodes if one of them fits, and otherwise unchanged."""
+        restriction = frozenset(nodes), "node(s) were not preferred"
+        restricted = replace(shape, volume_nodes=(*shape.volume_nodes, restriction))
+        return restricted if self.choose(restricted).node else shape
 
     def potential_nodes(self, shape: PodShape) -> NodeSet:
         """Returns the nodes for preemption to try. It omits those where evicting pods cannot help."""

@@ -132,6 +132,16 @@ def choose_preemption_in_steps(
     return min(candidates, key=_harm, default=None)
 
 
+def preempt_exactly(
+    cycle: SchedulingCycle, shape: PodShape, node_name: str, victims: Sequence[Occupant]
+) -> Preemption | None:
+    """Returns the preemption of these pods of a node, or None if the pending pod would not fit there then."""
+    node = cycle.view.nodes[node_name]
+    with cycle.view.without((node, each.shape) for each in victims):
+        fits = cycle.rejection_reason(shape, node) is None
+    return Preemption(node_name, victims, _budget_violations(victims)) if fits else None
+
+
 def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
     """Returns a sort key: budget violations, highest victim priority, victim count, all priorities."""
     priorities = sorted((v.pod.spec.priority for v in preemption.victims if not v.is_harmless), reverse=True)

@@ -12,7 +12,7 @@ provisioner, which creates volumes that are folders on one node.
 """
 
 from collections.abc import Sequence
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from orchestra.base.records import dataclass
 from orchestra.control.controllers.storage.plans.volumes import (
@@ -28,11 +28,16 @@ from orchestra.control.controllers.storage.plans.volumes import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.volumes import matching
-from orchestra.pb import core, storage
+from orchestra.objects.volumes import csi, matching
+from orchestra.pb import core, meta, storage
 
 Claim: TypeAlias = storage.PersistentVolumeClaim
 Volume: TypeAlias = storage.PersistentVolume
+
+# Marks a claim of a CSI volume as bound, for programs that do not read its status, such as other schedulers.
+_BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
+# The external-resizer sets this annotation of a volume to its old size, until its file system has grown too.
+_PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +104,8 @@ def _plan_binding(claim: Claim, observed: ClaimObserved) -> BinderStep:
     for volume in observed.reserved:
         if volume.spec.claimRef.uid == claim.metadata.uid:
             changed.spec.volumeName = volume.metadata.name
+            if csi.is_csi(volume):
+                changed.metadata.annotations.update({_BIND_COMPLETED: "yes", BOUND_BY_CONTROLLER: "yes"})
             return BinderStep("update", changed)
     if candidates := _candidates(claim, observed):
         return _reserve(claim, candidates[0])
@@ -135,7 +142,7 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
             event=("Normal", "WaitForFirstConsumer", "the claim gets its volume when a pod uses it")
         )
     elif volumes.is_external(storage_class):
-        return _ask_provisioner(claim, storage_class)
+        return _ask_provisioner(claim, storage_class, node)
     else:
         # "" if the built-in provisioner can create a volume for this claim.
         why = matching.why_not_provisioned(claim, storage_class)
@@ -155,15 +162,22 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
     return BinderStep(event=event)
 
 
-def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass) -> BinderStep:
+def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass, node: core.Node | None) -> BinderStep:
     """Annotates a claim for an external provisioner, which then creates a volume that is reserved for it."""
     changed = with_finalizer(claim, volumes.CLAIM_PROTECTION)
-    changed.metadata.annotations.update(
-        dict.fromkeys(volumes.PROVISIONER_ANNOTATIONS, storage_class.provisioner)
-    )
+    annotations = changed.metadata.annotations
+    is_first_request = volumes.PROVISIONER_ANNOTATIONS[0] not in annotations
+    if is_first_request and node is not None and matching.waits_for_pod(storage_class):
+        # A pod that names its node bypasses the scheduler, which sets this annotation for other pods. It is
+        # set only once, because the provisioner removes it to refuse the node.
+        annotations.setdefault(volumes.SELECTED_NODE, node.metadata.name)
+    annotations.update(dict.fromkeys(volumes.PROVISIONER_ANNOTATIONS, storage_class.provisioner))
     if changed != claim:
         return BinderStep("update", changed)
-    message = f"the claim {matching.waiting_for_provisioner_message(storage_class)}"
+    message = (
+        f"the claim {matching.waiting_for_provisioner_message(storage_class)}. If no volume appears, check "
+        "that this provisioner is installed and running"
+    )
     return BinderStep(event=("Normal", "ExternalProvisioning", message))
 
 
@@ -212,6 +226,8 @@ def _plan_bound(claim: Claim, volume: Volume, storage_class: storage.StorageClas
     """Returns the step for a bound claim: grow its volume if requested, and keep its status current."""
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
         return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
+    if csi.is_csi(volume):
+        return _plan_bound_to_csi(claim, volume)
     requests = claim.spec.resources.requests
     # Only the volumes that the built-in provisioner has created are resized here.
     may_grow = (
@@ -228,13 +244,39 @@ def _plan_bound(claim: Claim, volume: Volume, storage_class: storage.StorageClas
     return BinderStep() if changed == claim else BinderStep("status", changed)
 
 
+def _plan_bound_to_csi(claim: Claim, volume: Volume) -> BinderStep:
+    """Returns the step for a claim that is bound to a CSI volume.
+
+    After the binding, the claim's size, conditions and VolumeAttributesClass belong to the driver's
+    external-resizer and to the node. The volume's size changes before that of its file system.
+    """
+    if _BIND_COMPLETED not in claim.metadata.annotations:
+        return BinderStep("update", with_annotation(claim, _BIND_COMPLETED, "yes"))
+    changed = copy_of(claim)
+    status = changed.status
+    if status.phase != "Bound":
+        status.phase = "Bound"
+        status.capacity["storage"].CopyFrom(volume.spec.capacity["storage"])
+        old_size = meta.Quantity(string=volume.metadata.annotations.get(_PRE_RESIZE_CAPACITY, ""))
+        if volumes.storage_bytes({"storage": old_size}) > 0:
+            status.capacity["storage"].CopyFrom(old_size)
+        if volume.spec.volumeAttributesClassName:
+            status.currentVolumeAttributesClassName = volume.spec.volumeAttributesClassName
+    status.accessModes[:] = volume.spec.accessModes
+    if changed != claim:
+        return BinderStep("status", changed)
+    # The resizer records in allocatedResources the size to which it has begun to expand the volume.
+    begun_bytes = max(map(volumes.storage_bytes, (status.capacity, status.allocatedResources)))
+    if volumes.storage_bytes(claim.spec.resources.requests) > begun_bytes and not status.conditions:
+        message = "waiting for an external controller to expand this PVC"
+        return BinderStep(event=("Normal", "ExternalExpanding", message))
+    return BinderStep()
+
+
 def _set_bound(claim: Claim, volume: Volume) -> None:
     """Sets the status of a bound claim. A new size appears only once the volume's node has applied it."""
     status = claim.status
     size = volume.spec.capacity["storage"]
-    if status.phase != "Bound" and volume.spec.volumeAttributesClassName:
-        # After the binding, only a CSI driver's resizer changes this field.
-        status.currentVolumeAttributesClassName = volume.spec.volumeAttributesClassName
     status.phase = "Bound"
     status.accessModes[:] = volume.spec.accessModes
     # The annotation PROVIDED has the size that the node last reported for a volume of the built-in

@@ -23,6 +23,7 @@ from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, ObjectT
 from orchestra.objects.times import time_from_ns
+from orchestra.objects.volumes import csi
 from orchestra.pb import storage
 
 # A volume's annotation. Its value is what `claim_deleted_value` returns.
@@ -87,7 +88,18 @@ def plan_volume(
         return BinderStep("update", with_finalizer(volume, volumes.VOLUME_PROTECTION))
     if claim is not None:
         is_claim_bound_elsewhere = claim.spec.volumeName not in ("", metadata.name)
-        return _unreserve(volume) if is_claim_bound_elsewhere else _set_phase(volume, "Bound", "", now_ns)
+        if not is_claim_bound_elsewhere:
+            return _set_phase(volume, "Bound", "", now_ns)
+        # Only a volume that was provisioned for this claim is certainly empty, and may be erased.
+        annotations = metadata.annotations
+        is_surplus = volumes.PROVISIONED_BY in annotations and BOUND_BY_CONTROLLER not in annotations
+        if not (is_surplus and _is_deleted_by_provisioner(volume)):
+            return _unreserve(volume)
+    if volume.spec.claimRef.uid and _is_deleted_by_provisioner(volume):
+        return _hand_to_provisioner(volume, now_ns)
+    if is_deleted and volume.status.phase == "Bound" and not is_provisioned:
+        # Another finalizer may keep the volume, and its owner must see that the claim is gone.
+        return _set_phase(volume, "Released", "", now_ns)
     if is_deleted:
         event: Event = (
             "Normal",
@@ -102,6 +114,24 @@ def plan_volume(
     if not volume.spec.claimRef.uid:
         return _set_phase(volume, "Available", "", now_ns)
     return _set_phase(volume, "Released", _why_kept(volume), now_ns)
+
+
+def _is_deleted_by_provisioner(volume: storage.PersistentVolume) -> bool:
+    """Whether an external provisioner erases the volume once it is released."""
+    provisioner = volume.metadata.annotations.get(volumes.PROVISIONED_BY, volumes.PROVISIONER)
+    # A CSI driver's provisioner also reclaims the driver's statically created volumes.
+    is_external = provisioner != volumes.PROVISIONER or csi.is_csi(volume)
+    return is_external and volume.spec.persistentVolumeReclaimPolicy == "Delete"
+
+
+def _hand_to_provisioner(volume: storage.PersistentVolume, now_ns: int) -> BinderStep:
+    """Releases a volume. Its provisioner waits for that phase, even if the volume is being deleted."""
+    if volume.status.phase not in ("Released", "Failed"):
+        return _set_phase(volume, "Released", "", now_ns)
+    metadata = volume.metadata
+    if metadata.HasField("deletionTimestamp") and volumes.VOLUME_PROTECTION in metadata.finalizers:
+        return BinderStep("update", without_finalizer(volume, volumes.VOLUME_PROTECTION))
+    return BinderStep()
 
 
 def _why_kept(volume: storage.PersistentVolume) -> str:

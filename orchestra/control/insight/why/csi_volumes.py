@@ -1,0 +1,128 @@
+"""Explains what a PersistentVolumeClaim, or a pod that uses it, waits for from a storage driver.
+
+`chain.py` calls these pure functions for the dashboard and `orchestra why`. They read the current objects and
+not Events, which expire. Each returns a step without `ref` and `depth`, or None if nothing is awaited. A step
+is BUSY while the driver is probably at work, and BAD if the user has to act.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight.formatting import sentence
+from orchestra.objects import volumes
+from orchestra.objects.times import ns_of
+from orchestra.objects.volumes import csi
+from orchestra.pb import core, meta, storage
+from orchestra.pb import insight_v1_pb2 as pb
+
+# A driver that has not answered for this long is reported as failing.
+_PATIENCE_NS: Final = 30 * NS_PER_SECOND
+_FIND_PODS: Final = "orchestra get pods --all-namespaces -o wide"
+# The conditions by which a driver reports on a change of a bound claim, each with its state and its meaning.
+_CHANGE_CONDITIONS: Final = {
+    "ControllerResizeError": (pb.BAD, "Its driver could not expand the volume."),
+    "NodeResizeError": (pb.BAD, "Its node could not expand the file system."),
+    "ModifyVolumeError": (pb.BAD, "Its driver could not apply its VolumeAttributesClass."),
+    "FileSystemResizePending": (
+        pb.BUSY,
+        "Its volume has grown, and its file system grows when a pod mounts it.",
+    ),
+    "Resizing": (pb.BUSY, "Its driver is expanding the volume."),
+    "ModifyingVolume": (pb.BUSY, "Its driver is applying its VolumeAttributesClass."),
+}
+
+
+def _waiting_step(since: meta.Time, now_ns: int, text: str, sidecar: str, driver: str) -> pb.Step:
+    step = pb.Step(state=pb.BUSY, text=text)
+    if now_ns - ns_of(since) >= _PATIENCE_NS:
+        step.state = pb.BAD
+        advice = f"Check that the {sidecar} of {driver} is installed and running, and read its log."
+        step.advice.add(text=advice, commands=[_FIND_PODS])
+    return step
+
+
+def provisioning_step(claim: storage.PersistentVolumeClaim, now_ns: int) -> pb.Step | None:
+    """Explains an unbound claim for which an external provisioner has been asked."""
+    annotations = claim.metadata.annotations
+    provisioner = annotations.get(volumes.PROVISIONER_ANNOTATIONS[0])
+    if not provisioner or claim.spec.volumeName:
+        return None
+    text = f"It waits for the provisioner {provisioner} to create its volume"
+    if claim.spec.dataSourceRef.name:
+        text += f" from the {claim.spec.dataSourceRef.kind} {claim.spec.dataSourceRef.name}"
+    if node := annotations.get(volumes.SELECTED_NODE):
+        text += f", for node {node}"
+    return _waiting_step(claim.metadata.creationTimestamp, now_ns, f"{text}.", "provisioner", provisioner)
+
+
+def change_step(claim: storage.PersistentVolumeClaim, driver: str) -> pb.Step | None:
+    """Explains a bound claim of a CSI driver whose size or VolumeAttributesClass is being changed."""
+    messages = {each.type: each.message for each in claim.status.conditions if each.status == "True"}
+    for condition, (state, text) in _CHANGE_CONDITIONS.items():
+        if condition in messages:
+            detail = sentence(messages[condition]) if state == pb.BAD else ""
+            return pb.Step(state=state, text=f"{text} {detail}".strip())
+    if volumes.storage_bytes(claim.spec.resources.requests) > volumes.storage_bytes(claim.status.capacity):
+        return pb.Step(state=pb.BUSY, text=f"It waits for the external-resizer of {driver} to expand it.")
+    return None
+
+
+def driver_step(driver: str, node: core.Node, csi_node: storage.CSINode | None) -> pb.Step | None:
+    """Explains that a pod's node cannot mount the volumes of a driver."""
+    name = node.metadata.name
+    if csi.CONTROLLER_MANAGED not in node.metadata.annotations:
+        step = pb.Step(state=pb.BAD, text=f"The agent of node {name} is too old to mount CSI volumes.")
+        step.advice.add(text="Upgrade that agent.")
+        return step
+    if csi_node is not None and any(each.name == driver for each in csi_node.spec.drivers):
+        return None
+    step = pb.Step(state=pb.BAD, text=f"The CSI driver {driver} is not registered on node {name}.")
+    step.advice.add(
+        text="Install the driver, or check why its pod does not run on that node.",
+        commands=[f"{_FIND_PODS} --field-selector spec.nodeName={name}"],
+    )
+    return step
+
+
+def attachment_step(
+    pod: core.Pod,
+    volume: storage.PersistentVolume,
+    attachments: Sequence[storage.VolumeAttachment],
+    now_ns: int,
+    *,
+    nodes_with_users: set[str],
+    down_nodes: set[str],
+) -> pb.Step | None:
+    """Explains why a volume that needs attaching is not attached to a pod's node.
+
+    `attachments` are all those of the volume, and `nodes_with_users` have unfinished pods that use it.
+    """
+    node = pod.spec.nodeName
+    driver = volume.spec.persistentVolumeSource.csi.driver
+    own = next((each for each in attachments if each.spec.nodeName == node), None)
+    if own is not None and not own.metadata.HasField("deletionTimestamp"):
+        if own.status.attached:
+            return None
+        if error := own.status.attachError.message:
+            return pb.Step(
+                state=pb.BAD, text=f"Its driver could not attach it to node {node}. {sentence(error)}"
+            )
+        text = f"It waits for the driver {driver} to attach it to node {node}."
+        return _waiting_step(own.metadata.creationTimestamp, now_ns, text, "external-attacher", driver)
+    blocker = own or next(iter(attachments), None)
+    if blocker is None:
+        return pb.Step(state=pb.BUSY, text=f"It is about to be attached to node {node}.")
+    other = blocker.spec.nodeName
+    is_detaching = blocker.metadata.HasField("deletionTimestamp")
+    if other in nodes_with_users and not is_detaching:
+        step = pb.Step(
+            state=pb.BAD, text=f"It can be attached to only one node, and a pod on {other} uses it."
+        )
+        step.advice.add(text=f"Stop that pod, or run this one on {other} too.")
+        return step
+    why = csi.why_still_attached(blocker, is_node_down=other in down_nodes)
+    text = f"It cannot be attached to node {node} yet: {why}."
+    if is_detaching:
+        return _waiting_step(blocker.metadata.deletionTimestamp, now_ns, text, "external-attacher", driver)
+    return pb.Step(state=pb.BAD if other in down_nodes else pb.BUSY, text=text)
