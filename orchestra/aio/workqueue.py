@@ -8,9 +8,12 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Hashable
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
+
+if TYPE_CHECKING:
+    from orchestra.aio.queue_meter import QueueMeter
 
 K = TypeVar("K", bound=Hashable)
 
@@ -49,6 +52,8 @@ class WorkQueue(Generic[K]):
         self._retry_initial_ms = retry_initial_ms
         self._retry_limit_ms = retry_limit_ms
         self._rng = rng or random.Random()
+        # None until the queue's metrics are first scraped.
+        self.meter: QueueMeter | None = None
 
     def __len__(self) -> int:
         return len(self._ready) + len(self._backlog)
@@ -77,6 +82,8 @@ class WorkQueue(Generic[K]):
             return
         self._queued.add(key)
         self._ready.append(key)
+        if self.meter is not None:
+            self.meter.added(key)
         self._wake()
 
     def add_after(self, key: K, seconds: float) -> None:
@@ -106,6 +113,8 @@ class WorkQueue(Generic[K]):
         """
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
+        if self.meter is not None:
+            self.meter.retries += 1
         wait_ms = min(self._retry_initial_ms << min(failures, 30), limit_ms or self._retry_limit_ms)
         seconds = wait_ms * (0.5 + self._rng.random() / 2) / 1000
         self.add_after(key, seconds)
@@ -144,6 +153,8 @@ class WorkQueue(Generic[K]):
             key = self._ready.popleft()
             self._queued.discard(key)
         self._processing.add(key)
+        if self.meter is not None:
+            self.meter.taken(key)
         return key
 
     def done(self, key: K) -> None:

@@ -97,6 +97,10 @@ class StoreBackend(Protocol):
         """Adds the metrics of the backend to a Prometheus scrape."""
         ...
 
+    async def etcd_metrics(self) -> "Metrics":
+        """Returns the metrics of this master's member of the store, under etcd's names."""
+        ...
+
     async def failed(self) -> None:
         """Waits until the store fails, and raises the reason."""
         ...

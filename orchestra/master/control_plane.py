@@ -143,6 +143,8 @@ class ControlPlane:
         self.edge_loader = EdgeLoader(self.controllers.context, self.hub.routes)
         # Set when the queues hold too many keys of deleted objects. A new control plane starts without them.
         self.needs_replacement = asyncio.Event()
+        # Set when this control plane's term has begun, and its controllers have been started.
+        self.is_leading = asyncio.Event()
         self._deletions = 0
 
     def start_caches(self, supervisor: Supervisor) -> None:
@@ -214,6 +216,7 @@ class ControlPlane:
         self.controllers.start(supervisor)
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_loader.run)
+        self.is_leading.set()
         await self._wait_for_ranges()
         # A reconnecting agent is sent only the changes since the last store revision that it has seen. That
         # revision is valid only if it was seen under the same cluster id, so the hub needs the id.
@@ -296,6 +299,7 @@ class LeaderRunner:
     - `set_cold` tells the election whether this master's caches are still being filled, so that it can
       prefer another master.
     - `standby` runs while this master does not lead, and copies the leader's history of resource usage.
+    - `on_created` starts further tasks with each new control plane. They run on standby and during its term.
     """
 
     def __init__(
@@ -317,8 +321,10 @@ class LeaderRunner:
         members: Members | None = None,
         set_cold: Callable[[bool], None] = lambda cold: None,
         standby: Callable[[], Awaitable[None]] | None = None,
+        on_created: Callable[[ControlPlane, Supervisor], None] = lambda plane, supervisor: None,
     ) -> None:
         self._standby = standby
+        self._on_created = on_created
         self._members = members
         self._set_cold = set_cold
         self._election = election
@@ -377,6 +383,7 @@ class LeaderRunner:
         try:
             async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
                 plane.start_caches(supervisor)
+                self._on_created(plane, supervisor)
                 supervisor.start("warming", partial(self._report_when_warm, plane))
                 supervisor.forget("warming")
                 if self._standby is not None:

@@ -219,11 +219,12 @@ class EmbeddedBackend:
         term = self._member.core.term
         metrics.gauge("orchestra_raft_term", "Raft's term, which each election raises by one.", term)
         latency = self._member.disk_latency
-        metrics.counter("orchestra_store_syncs_total", "Synced writes of the Raft log.", latency.writes)
+        syncs = sum(latency.durations.counts)
+        metrics.counter("orchestra_store_syncs_total", "Synced writes of the Raft log.", syncs)
         metrics.counter(
             "orchestra_store_sync_seconds_total",
             "Time spent writing and syncing the Raft log.",
-            latency.total_seconds,
+            latency.durations.total,
         )
         metrics.counter(
             "orchestra_store_slow_syncs_total",
@@ -232,6 +233,12 @@ class EmbeddedBackend:
         )
         if self._backups is not None:
             self._backups.add_metrics(metrics)
+
+    async def etcd_metrics(self) -> "Metrics":
+        """Returns the metrics of this master's member of the store, under etcd's names."""
+        from orchestra.master.store_metrics import store_metrics
+
+        return store_metrics(self._member, self._transport)
 
     async def failed(self) -> None:
         """Waits until the member fails or is removed from the cluster, and raises the reason."""

@@ -121,6 +121,12 @@ class EtcdBackend:
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds nothing: etcd serves its own metrics."""
 
+    async def etcd_metrics(self) -> "Metrics":
+        """Returns no metrics: etcd serves its own."""
+        from orchestra.aio.prometheus import Metrics
+
+        return Metrics()
+
     async def failed(self) -> None:
         """Waits for a permanent failure of the store. It never returns, because etcd may always recover."""
         await asyncio.get_running_loop().create_future()

@@ -35,6 +35,7 @@ from orchestra.pb import core
 from orchestra_agent.network import condition, devices, prerequisites
 from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
+from orchestra_agent.network.component_metrics.loader import ComponentMetricsLoader
 from orchestra_agent.network.fallback.loader import Fallback
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.load_balancer.health_ports import HealthPorts
@@ -145,6 +146,8 @@ class NodeNetwork:
             on_peer_silent=self._routes.probe_now,
             docker_pods=self.pods.docker_pods,
         )
+        # Serves the metrics of the Service rules and the DNS server, once a monitoring stack asks for them.
+        self._component_metrics = ComponentMetricsLoader(self.catalog, self._rules, self._servers)
         # Warns when a Service's node port hides a program that listens on the same port of the machine.
         self._shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
@@ -247,6 +250,7 @@ class NodeNetwork:
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
         supervisor.start("network-health", self.health_ports.run)
+        supervisor.start("network-metrics", self._component_metrics.run)
         supervisor.start("network-policies", self.policies.run)
         # These tasks are needed only with a pod network.
         tasks: dict[str, Callable[[], Awaitable[None]]] = {
@@ -333,6 +337,7 @@ class NodeNetwork:
         """Brings the node's network in line with the current topology and the node's address."""
         # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)
+        self._component_metrics.move(self._address.value)
         if not self.is_mode_known:
             return
         async with self._layout_lock:

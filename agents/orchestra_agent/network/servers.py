@@ -13,7 +13,7 @@ A `NetworkLayout` is the node's network configuration, with an entry in `familie
 import asyncio
 import contextlib
 import socket
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.supervisor import Supervisor
@@ -33,7 +33,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.server import dns_sockets
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.dns.server import DnsServer
+    from orchestra_agent.network.dns.server import DnsServer, QueryObserver
     from orchestra_agent.network.load_balancer.announcer import Announcer
 
 # After the agent starts, DNS queries wait up to this long for the control plane to send the Services. Until
@@ -81,6 +81,7 @@ class NetworkServers:
         # The cluster's CIDRs and DNS domain.
         self._cluster = wire.ClusterNetwork()
         self._dns: DnsServer | None = None
+        self._dns_observer: QueryObserver | None = None
         # The port on which the DNS server listens, by protocol number.
         self._dns_ports: dict[int, int] = {}
         # Only for a rootless agent: the file descriptors of the DNS sockets, by their bound address.
@@ -154,6 +155,16 @@ class NetworkServers:
         """Returns the addresses and ports that the nftables rules translate to the DNS server."""
         return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
 
+    def observe_dns(self, observer: "QueryObserver | None") -> None:
+        """Sets the function that counts the DNS server's queries for its metrics. None stops the counting."""
+        self._dns_observer = observer
+        if self._dns is not None:
+            self._dns.observer = observer
+
+    def cached_dns_replies(self) -> Collection[bytes]:
+        """Returns the replies in the DNS server's cache, each without its message id."""
+        return () if self._dns is None else self._dns.replies.by_query.values()
+
     def set_can_serve(self, can_serve: bool) -> None:
         """Sets whether this node can forward packets to pods. If not, it leaves announcing to other nodes."""
         self._can_serve = can_serve
@@ -194,6 +205,7 @@ class NetworkServers:
 
         if self._dns is None:
             self._dns = DnsServer(self._catalog, self._cluster, docker_pods=self._docker_pods)
+            self._dns.observer = self._dns_observer
         await self._dns.serve(*await self._dns_sockets(str(self._gateway)))
 
     async def _serve_load_balancers(self) -> None:

@@ -8,17 +8,20 @@ kube-state-metrics, etcd, kube-apiserver or gRPC's libraries if it has the same 
 from collections.abc import AsyncIterator
 from typing import Final
 
-from orchestra.aio.prometheus import Metrics, add_process_metrics
+from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub
+from orchestra.objects.aggregation import available_condition, is_aggregated
 from orchestra.objects.kinds import (
+    API_SERVICE,
     DEPLOYMENT,
     MUTATING_WEBHOOK_CONFIGURATION,
     NODE,
     POD,
+    SERVICE,
     Kind,
     ObjectT,
 )
@@ -72,6 +75,7 @@ async def master_metrics(
         metrics.counter("orchestra_restarts_total", restarts_help, actor.restarts, part=actor.name)
     if hub is not None:
         metrics.gauge("orchestra_agents_connected", "Connected agents.", hub.liveness.connected_count())
+        _add_controllers(metrics, hub.informers)
         try:
             await _add_object_counts(metrics, objects)
             await _add_object_states(metrics, hub.informers, objects.store.revision)
@@ -84,7 +88,26 @@ async def master_metrics(
     if info.loop_monitor is not None:
         info.loop_monitor.add_metrics(metrics)
     add_process_metrics(metrics)
+    add_build_info(metrics)
     return metrics
+
+
+def _add_controllers(metrics: Metrics, informers: Informers) -> None:
+    """Adds what kube-apiserver reports about its controllers, and whether kube-state-metrics is installed."""
+    # Imported here, because only the leader has loaded the controllers.
+    from orchestra.control.controllers.framework.queue_metrics import add_queue_metrics
+
+    add_queue_metrics(metrics, of_api_server=True)
+    for api in informers.of(API_SERVICE).list():
+        condition = available_condition(api)
+        if is_aggregated(api) and condition is not None:
+            metrics.gauge(
+                "aggregator_unavailable_apiservice", "Whether the server of an APIService is unavailable.",
+                int(condition.status != "True"), name=api.metadata.name,
+            )  # fmt: skip
+    services = informers.of(SERVICE).iterate_sync()
+    if any(each.metadata.labels.get("app.kubernetes.io/name") == "kube-state-metrics" for each in services):
+        metrics.gauge("orchestra_kube_state_metrics_found", "1 while kube-state-metrics has a Service.", 1)
 
 
 def _add_webhooks(metrics: Metrics, objects: ObjectStore) -> None:

@@ -20,12 +20,17 @@ from orchestra.base.errors import not_found
 from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes
 
 # Go's names for the values of `platform.machine()`.
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 # Clients expect a status for each of these Kubernetes components. In Orchestra they are all part of the
 # master, so they share one status: healthy unless `contact_problem` (see `add_health`) reports something.
 _COMPONENTS: Final = ("controller-manager", "etcd-0", "scheduler")
+_READ_NODE_METRICS: Final = Attributes("get", "", "nodes", subresource="metrics")
+# The prefixes of the metrics that kube-state-metrics, and the master's port for etcd's metrics, have too.
+_ALSO_SERVED_ELSEWHERE: Final = ("kube_", "etcd_")
 
 
 def add_health(
@@ -45,7 +50,7 @@ def add_health(
     for probe in PROBES:
         routes.add_non_resource(f"/{probe}", probes.answer, is_public=True)
         routes.add_non_resource(f"/{probe}/*", probes.answer, is_public=True)
-    routes.add_non_resource("/metrics", partial(_scrape, metrics))
+    routes.add_non_resource("/metrics", partial(_scrape, partial(_without_duplicates, metrics)))
     # The results of the probes' individual checks, as Prometheus metrics.
     routes.add_non_resource("/metrics/slis", partial(_scrape, probes.metrics))
     handlers = {"get": statuses.components, "list": statuses.components}
@@ -61,6 +66,21 @@ def add_health(
             short_names=("cs",),
         )
     )
+
+
+async def _without_duplicates(metrics: Callable[[], Awaitable[Metrics]]) -> Metrics:
+    """Returns the master's metrics, without those that the caller also gets from other targets.
+
+    A Prometheus that was set up for Kubernetes may read `nodes/metrics`. It also scrapes kube-state-metrics,
+    if that is installed, and would count each pod twice. The ServiceAccount of the scrape jobs in the manual
+    does not have that right, and always gets everything.
+    """
+    collected = await metrics()
+    families = collected.families
+    if "orchestra_kube_state_metrics_found" in families and await CALLER.get().may(_READ_NODE_METRICS):
+        for name in [name for name in families if name.startswith(_ALSO_SERVED_ELSEWHERE)]:
+            del families[name]
+    return collected
 
 
 async def _scrape(metrics: Callable[[], Awaitable[Metrics]], call: RestCall) -> HttpResponse:

@@ -16,7 +16,7 @@ and `call.resource.stored` is the kind under which those objects are stored.
 """
 
 import asyncio
-from collections import Counter
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
@@ -29,6 +29,7 @@ from orchestra.api.requests.rights import object_attributes, selection_attribute
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import ANY_VERB, BodyBudget, Handler, RestCall
 from orchestra.api.rest.request_info import RequestTarget, parse_target
+from orchestra.api.rest.request_metrics import RequestMetrics
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import NotAcceptable, failure_status, no_such_path
 from orchestra.base.errors import (
@@ -41,6 +42,7 @@ from orchestra.base.errors import (
     Unauthorized,
     Unavailable,
 )
+from orchestra.base.excused_waits import EXCUSED_SECONDS
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import Kind
 from orchestra.security.access.authn.browser_sessions import BrowserSessions
@@ -86,9 +88,7 @@ class RestApi:
         # The running streams, by the task that serves each.
         self._streams: dict[asyncio.Task[Any], RestCall] = {}
         self.is_stopping = False
-        # The number of finished requests by (verb, group, version, resource, subresource, HTTP status).
-        # Requests without a route share one key for each status, so clients cannot make this grow.
-        self._request_counts: Counter[tuple[str, str, str, str, str, int]] = Counter()
+        self._requests = RequestMetrics()
         # Calls `_forget_counts` whenever a kind is added to the API, replaced or removed.
         routes.kinds.follow(self._forget_counts)
 
@@ -97,6 +97,8 @@ class RestApi:
         # The gate also guards gRPC calls, so it gets the request in the form of a gRPC call's context.
         context = WebContext(request)
         call = None
+        began = time.monotonic()
+        excused_before = EXCUSED_SECONDS.get()
         try:
             call = RestCall(
                 request,
@@ -112,7 +114,8 @@ class RestApi:
                 # Gives the memory of the request's body back to `_body_budget`.
                 call.close()
         if call is not None:
-            self._count_request(call, 200 if reply is None else reply.status)
+            code = 200 if reply is None else reply.status
+            self._record_request(call, code, time.monotonic() - began, EXCUSED_SECONDS.get() - excused_before)
             # The extra headers are the warnings, and the `flow_headers`, which name the request's FlowSchema
             # and priority level. The context stores warnings the gRPC way, as trailing metadata.
             if reply is not None and (call.flow_headers or context.trailing_metadata()):
@@ -137,18 +140,17 @@ class RestApi:
             task.cancel(_ENDED_BY_SERVER)
 
     def add_metrics(self, metrics: Metrics) -> None:
-        """Adds the counts of requests, under kube-apiserver's names."""
-        for (verb, group, version, resource, subresource, code), count in sorted(
-            self._request_counts.items()
-        ):
-            metrics.counter(
-                "apiserver_request_total", "Requests of the REST API that have ended, by outcome.", count,
-                verb=verb.upper(), group=group, version=version, resource=resource, subresource=subresource,
-                code=str(code),
-            )  # fmt: skip
+        """Adds the metrics of requests, under kube-apiserver's names."""
+        self._requests.add_to(metrics)
         metrics.gauge("apiserver_longrunning_requests", "Open REST watches and streams.", len(self._streams))
         if self._gate is not None:
             self._gate.flows.add_metrics(metrics)
+            lifetimes = self._gate.certificate_lifetimes
+            metrics.histogram(
+                "apiserver_client_certificate_expiration_seconds",
+                "Remaining lifetime of the client certificates that expire, once for each connection.",
+                lifetimes.bounds, lifetimes.counts, lifetimes.total,
+            )  # fmt: skip
 
     async def _dispatch(self, call: RestCall, context: WebContext) -> HttpResponse | None:
         """Finds the request's handler, and runs it if the caller is authenticated and authorized."""
@@ -182,11 +184,11 @@ class RestApi:
                 return await handler(call)
         # In an open cluster, the gate does not verify a token that arrives over plain HTTP. Such a request
         # is therefore checked as if it had no credentials. Otherwise a web page could send a made-up token to
-        # bypass `_check_unauthenticated`, which rejects requests from browsers.
+        # bypass `check_unauthenticated`, which rejects requests from browsers.
         if gate is not None and not (
             context.has_credentials and (gate.keys.is_secure or call.request.origin.has_tls)
         ):
-            await _check_unauthenticated(gate, call.request, context.token)
+            await check_unauthenticated(gate, call.request, context.token)
         refusal = self._contact_problem()
         if not refusal and is_stream and self.is_stopping:
             refusal = "the master is stopping"
@@ -281,27 +283,27 @@ class RestApi:
         return None
 
     def _forget_counts(self, kind: Kind) -> None:
-        """Drops the counts of a custom kind's versions that are no longer served."""
-        for key in list(self._request_counts):
-            _, group, version, plural, _, _ = key
-            if (group, plural) != (kind.group, kind.plural):
-                continue
-            if self._routes.kinds.find(group, version, plural) is None:
-                del self._request_counts[key]
+        """Drops the metrics of a custom kind's versions that are no longer served."""
+        for version in self._requests.versions_of(kind.group, kind.plural):
+            if self._routes.kinds.find(kind.group, version, kind.plural) is None:
+                self._requests.forget(kind.group, version, kind.plural)
 
-    def _count_request(self, call: RestCall, code: int) -> None:
+    def _record_request(self, call: RestCall, code: int, seconds: float, excused_seconds: float) -> None:
         target = call.target
-        # A watch may end after its CustomResourceDefinition was deleted. It must not recreate the counts that
+        verb = target.verb
+        # A watch may end after its CustomResourceDefinition was deleted. It must not recreate the series that
         # `_forget_counts` has dropped. `routes.kinds` has the kinds that are currently served.
         is_gone = (
             hasattr(call, "route") and call.route.is_custom and call.resource.stored not in self._routes.kinds
         )
-        if hasattr(call, "route") and target.verb in call.route.handlers and not is_gone:
-            self._request_counts[
-                target.verb, target.group, target.version, target.plural, target.subresource, code
-            ] += 1
-        else:
-            self._request_counts["other", "", "", "", "", code] += 1
+        has_route = hasattr(call, "route") and verb in call.route.handlers and not is_gone
+        if verb == "patch" and call.request.header("content-type").startswith("application/apply-patch"):
+            verb = "apply"
+        if target.subresource == "proxy" and not target.group and hasattr(call, "route"):
+            # A proxy accepts any method. One name for all of them bounds the number of series.
+            verb = "connect"
+            has_route = True
+        self._requests.record(verb, target if has_route else None, code, seconds, excused_seconds)
 
 
 def _deprecation_warning(call: RestCall) -> str:
@@ -309,7 +311,7 @@ def _deprecation_warning(call: RestCall) -> str:
     return call.resource.warning if hasattr(call, "route") and call.route.resource else ""
 
 
-async def _check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -> None:
+async def check_unauthenticated(gate: Gate, request: HttpRequest, token: str) -> None:
     """Rejects a request without credentials, unless the cluster is open.
 
     That includes requests from the master's own machine. If those were trusted as the administrator's, anyone

@@ -55,8 +55,8 @@ class Binder:
         self._recorder = recorder
         self._clock = clock
 
-    async def bind(self, pod: core.Pod, node: str) -> None:
-        """Binds a pod to the node on which it is assumed."""
+    async def bind(self, pod: core.Pod, node: str) -> bool:
+        """Binds a pod to the node on which it is assumed. Returns whether that has succeeded."""
         key = f"{pod.metadata.namespace}/{pod.metadata.name}"
         # Lets other tasks run first if the CPU time allowed for one iteration of the event loop is used up.
         await yield_if_due()
@@ -78,6 +78,8 @@ class Binder:
                 self._cache.queue.remove(key)
             message = f"Successfully assigned {key} to {node}"
             self._recorder.record(pod, "Normal", "Scheduled", message)
+            return True
+        return False
 
     def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
         self._cache.assumed.discard(pod.metadata.uid)

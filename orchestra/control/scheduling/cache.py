@@ -142,7 +142,7 @@ class SchedulerCache:
             self.dequeue(key)
             self.release(uid)
         elif uid not in self.assumed:
-            self.queue.add(key, pod.spec.priority)
+            self.queue.add(key, pod.spec.priority, self._clock.monotonic_ns())
 
     def _is_as_assumed(self, pod: core.Pod) -> bool:
         """Whether a newly bound pod is unchanged since it was assumed, so that its shape can be kept."""

@@ -56,7 +56,7 @@ _REST_FACTOR: Final = 4
 _NS_PER_UNIT: Final = 1000
 
 # A step that the scheduler runs at the end of its round, concurrently with those for other pods.
-Write: TypeAlias = Callable[[], Coroutine[None, None, None]]
+Write: TypeAlias = Callable[[], Coroutine[None, None, object]]
 
 
 @dataclass(slots=True)

@@ -71,6 +71,8 @@ from orchestra.store.storage_capacity import CapacityTracker, refused_node
 if TYPE_CHECKING:
     from orchestra.control.scheduling.device_claims import DeviceClaims
     from orchestra.control.scheduling.devices.constraints import DeviceNeeds
+    from orchestra.aio.prometheus import Metrics
+    from orchestra.control.scheduling.meter import SchedulerMeter
     from orchestra.pb import networking
 
 # At most this many pods are scheduled in one round. The store commits their bindings together.
@@ -82,7 +84,7 @@ ROUND_NS = NS_PER_SECOND // 10
 # can run. The pod is queued again, and its next attempt reuses the results so far, which are cached.
 WORK_BUDGET_UNITS = 1500
 
-_Write = Callable[[], Coroutine[None, None, None]]
+_Write = Callable[[], Coroutine[None, None, object]]
 # Yields to the event loop once a time budget for the loop's current iteration is spent. `for_cache` selects
 # the budget that is reserved for the informers and the scheduler. The default budget is shared with the
 # controllers, whose hundreds of tasks would starve the scheduler.
@@ -133,6 +135,7 @@ class Scheduler:
         self._devices: DeviceClaims | None = None
         self._reset()
         self._has_run = False
+        self._meter: SchedulerMeter | None = None
         for informer in (
             self._volumes.classes,
             self._volumes.volumes,
@@ -166,6 +169,13 @@ class Scheduler:
         """Frees the memory of the cache, after the scheduler has stopped."""
         self._reset()
         self._devices = None
+
+    def add_metrics(self, metrics: "Metrics") -> None:
+        """Adds kube-scheduler's metrics to a scrape. The first call begins to measure."""
+        from orchestra.control.scheduling.meter import SchedulerMeter
+
+        self._meter = self._meter or SchedulerMeter(self._clock)
+        self._meter.add_to(metrics, self._queue)
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
         """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could.
@@ -366,7 +376,10 @@ class Scheduler:
         """
         cache = self._cache
         uid = self._cache.uids[key]
+        began_ns = self._clock.monotonic_ns()
         node, needs, preemption, rejected_shape, devices = self._place(key, uid, pod)
+        if self._meter is not None:
+            self._meter.decided(began_ns, has_node=node is not None and preemption is None)
         # When room appears for a group of unschedulable pods, only its first pod is retried. If this was such
         # a pod and there is room for one more, the group's next pod is retried now.
         if (next_key := cache.unschedulable.attempt_finished(key)) is not None:
@@ -379,7 +392,10 @@ class Scheduler:
             self._nearest.enqueue(pod, rejected_shape, needs.obstacle)
         if node is not None and preemption is None and not needs.unbound:
             cache.assumed.add(uid)
-            bind: _Write = partial(self._binder.bind, pod, node)
+            write_binding = partial(self._binder.bind, pod, node)
+            bind: _Write = write_binding
+            if self._meter is not None:
+                bind = partial(self._meter.bind, write_binding, began_ns, *self._queue.history(key))
             if self._devices is not None and devices is not None:
                 bind = self._devices.reserve_before(bind, pod, devices, node)
             writes.append(bind)

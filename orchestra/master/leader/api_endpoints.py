@@ -6,7 +6,7 @@ listen on a wildcard, but an endpoint needs an IP address.
 
 import asyncio
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from ipaddress import ip_address
 from typing import Final
 
@@ -55,7 +55,18 @@ class MasterEndpoints:
         self._resolved: dict[str, tuple[str, float]] = {}
 
     async def __call__(self) -> list[tuple[str, int]]:
-        addresses = {self._own_address(), *await self._backend.live_addresses()}
+        return await self._resolve({self._own_address(), *await self._backend.live_addresses()})
+
+    async def own(self) -> list[tuple[str, int]]:
+        """Returns the endpoint of this master alone, if it has one."""
+        return await self._resolve([self._own_address()])
+
+    async def all(self) -> list[tuple[str, int]]:
+        """Returns the endpoints of all masters, including those that are not running."""
+        return await self._resolve({self._own_address(), *self._backend.addresses()})
+
+    async def _resolve(self, addresses: Iterable[str]) -> list[tuple[str, int]]:
+        """Resolves HOST:PORT addresses. The cache keeps only the hosts of the last call."""
         masters = []
         for address in addresses:
             port = address.rpartition(":")[2]

@@ -17,6 +17,7 @@ from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane, LeaderRunner
 from orchestra.master.leader.api_endpoints import MasterEndpoints
+from orchestra.master.leader.component_metrics.loader import ComponentMetricsLoader
 from orchestra.master.leader.maintenance import start_maintenance
 from orchestra.master.leader.saved_history import SavedHistory
 from orchestra.master.parts import MasterParts
@@ -53,6 +54,10 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         # This task re-encrypts Secrets with the newest key after a rotation.
         tasks.start("encryption", parts.secrets.keep_encrypted)
 
+    def start_component_metrics(plane: ControlPlane, tasks: Supervisor) -> None:
+        loader = ComponentMetricsLoader(parts, plane, lambda: _master_endpoints(parts))
+        tasks.start("component-metrics", loader.run)
+
     def start_maintenance_and_insight(plane: ControlPlane, tasks: Supervisor) -> None:
         # Maintenance means node reboots, the rebalancing of pods, and the node autoscaler.
         start_maintenance(backend, lambda: parts.live.value.maintenance, plane, tasks)
@@ -86,15 +91,7 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         # Returns the API addresses of all masters, which are sent to the agents.
         masters=backend.addresses,
         # Returns the addresses behind the Service `kubernetes`.
-        api_endpoints=MasterEndpoints(
-            backend,
-            # The cluster's pod and Service address ranges.
-            parts.network,
-            own_address=lambda: settings.api_address(parts.port) or f":{parts.port}",
-            # Whether the user has set this master's address with --advertise.
-            is_advertised=bool(settings.advertise),
-            losable_host=host_of(settings.advertise).strip("[]") if settings.follows_address else "",
-        ),
+        api_endpoints=_master_endpoints(parts),
         # Signs approved CertificateSigningRequests. `backend.gate` authenticates and authorizes the calls to
         # this master, and its `credential_cache` has the cluster's CA.
         authority=MasterAuthority(backend.gate.credential_cache),
@@ -108,10 +105,24 @@ def leader_runner(parts: MasterParts) -> LeaderRunner:
         maintenance=start_maintenance_and_insight,
         # While this master does not lead, it copies the leader's history of resource usage.
         standby=copy_history,
+        on_created=start_component_metrics,
         # The members of the masters' Raft group, or None on etcd.
         members=backend.members,
         # A master is "cold" until its informers have synced. The election prefers masters that are not.
         set_cold=backend.set_cold,
+    )
+
+
+def _master_endpoints(parts: MasterParts) -> MasterEndpoints:
+    settings = parts.live.value
+    return MasterEndpoints(
+        parts.backend,
+        # The cluster's pod and Service address ranges.
+        parts.network,
+        own_address=lambda: settings.api_address(parts.port) or f":{parts.port}",
+        # Whether the user has set this master's address with --advertise.
+        is_advertised=bool(settings.advertise),
+        losable_host=host_of(settings.advertise).strip("[]") if settings.follows_address else "",
     )
 
 

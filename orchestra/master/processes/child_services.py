@@ -72,6 +72,7 @@ class ParentService(StoreService):
 
         # Returns the metrics of all processes of the master.
         self.scrape_all = parent.scrape_all
+        self.etcd_metrics = parts.backend.etcd_metrics
         # Returns the API addresses of the running masters.
         self.live_addresses = parts.backend.live_addresses
         # Open and close an upload to the image registry.

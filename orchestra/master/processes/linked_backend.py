@@ -273,6 +273,11 @@ class LinkedBackend:
     def add_metrics(self, metrics: "Metrics") -> None:
         """Adds nothing: the parent reports the metrics of the store."""
 
+    async def etcd_metrics(self) -> "Metrics":
+        """Returns the metrics of the store in the parent, under etcd's names."""
+        metrics: Metrics = await self._link.call("etcd_metrics")
+        return metrics
+
     async def failed(self) -> None:
         """Returns when the parent has exited, which leaves this child without a store."""
         await self._link.lost.wait()

@@ -24,6 +24,10 @@ _SOURCE_PROCESS_BY_PREFIX: Final = {
     "etcd_server_is_leader": CONTROLLERS,
     "apiserver_storage_objects": CONTROLLERS,
     "kube_": CONTROLLERS,
+    "orchestra_kube_state_metrics_found": CONTROLLERS,
+    "aggregator_": CONTROLLERS,
+    "workqueue_": CONTROLLERS,
+    "kubernetes_build_info": STORE,
 }
 
 

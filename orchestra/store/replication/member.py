@@ -70,6 +70,7 @@ from orchestra.store.replication.raft_loop.applier import EntryApplier
 from orchestra.store.replication.raft_loop.driver import MemberRemoved, RaftDriver
 from orchestra.store.replication.raft_loop.log_writer import DiskLatency
 from orchestra.store.replication.raft_loop.snapshots import SnapshotTaker
+from orchestra.store.replication.requests.proposals import ProposalQueue
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.bootstrap import Bootstrap
@@ -310,6 +311,16 @@ class Member:
         """The term that this member leads, once it has applied all earlier entries; else 0."""
         housekeeping = self._role_tracker.housekeeping
         return housekeeping.term if housekeeping is not None else 0
+
+    @property
+    def leader_changes(self) -> int:
+        """How often this member has learned of a new leader since `open`."""
+        return self._role_tracker.leader_changes
+
+    @property
+    def proposals(self) -> ProposalQueue:
+        """This member's writes that are not applied yet. Callers must not change them."""
+        return self._requests.proposals
 
     def membership(self) -> Membership:
         """The members of the cluster, as far as this member knows."""

@@ -6,7 +6,8 @@ replies that are not cached. Its data is the catalog: the node's copy of all Ser
 
 import asyncio
 import socket
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -22,6 +23,10 @@ if TYPE_CHECKING:
     from orchestra_agent.network.dns.responder import DnsResponder
 
 _DEFAULTS: Final = DnsServerSettings()
+
+# Called with a query, its reply, whether it came over TCP, whether the reply was cached, and the seconds that
+# the reply has taken.
+QueryObserver = Callable[[bytes, bytes, bool, bool, float], None]
 
 
 class DnsServer:
@@ -50,6 +55,8 @@ class DnsServer:
         # Makes a new call of `serve` wait while a cancelled call is still closing its connections.
         self._serving = asyncio.Lock()
         self.replies = ReplyCache()
+        # Set while a monitoring stack asks for the server's metrics.
+        self.observer: QueryObserver | None = None
         catalog.subscribe(self._service_changed)
 
     def set_network(self, network: wire.ClusterNetwork) -> None:
@@ -65,7 +72,8 @@ class DnsServer:
             async with self._serving:
                 # No query is forwarded to this address, even if `resolv_conf` lists it, to avoid a loop.
                 own_address = udp.getsockname()[0]
-                udp_server = UdpServer(udp, self.replies, partial(self._respond, own_address, is_tcp=False))
+                respond_to_udp = partial(self._respond, own_address, is_tcp=False)
+                udp_server = UdpServer(udp, self.replies, respond_to_udp, lambda: self.observer is not None)
                 loop.add_reader(udp.fileno(), udp_server.read)
                 try:
                     tcp_server = TcpServer(partial(self._respond, own_address, is_tcp=True), self._settings)
@@ -84,13 +92,25 @@ class DnsServer:
         self, own_address: str, query: bytes, client: str, *, is_tcp: bool
     ) -> bytes | asyncio.Task[bytes]:
         """Returns a query's reply, a task for it if a resolver must be asked, or b"" to send nothing."""
-        # `UdpServer` looks in the cache itself, so only TCP queries are looked up here.
-        if is_tcp:
-            # Cached queries and replies omit their first two bytes, the message id. The same query may get a
-            # truncated reply over UDP. So TCP's cache key is a one-element tuple, and UDP's is plain bytes.
-            cached = self.replies.by_query.get((query[2:],))
-            if cached:
-                return query[:2] + cached
+        began = time.monotonic()
+        # Cached queries and replies omit their first two bytes, the message id. The same query may get a
+        # truncated reply over UDP. So TCP's cache key is a one-element tuple, and UDP's is plain bytes.
+        cached = self.replies.by_query.get((query[2:],) if is_tcp else query[2:])
+        reply = query[:2] + cached if cached else self._build_reply(own_address, query, client, is_tcp)
+        if self.observer is not None:
+            if not isinstance(reply, bytes):
+                reply.add_done_callback(partial(self._observe_forwarded, query, is_tcp, began))
+            elif reply:
+                self.observer(query, reply, is_tcp, bool(cached), time.monotonic() - began)
+        return reply
+
+    def _observe_forwarded(self, query: bytes, is_tcp: bool, began: float, task: asyncio.Task[bytes]) -> None:
+        if self.observer is not None and not task.cancelled():
+            self.observer(query, task.result(), is_tcp, False, time.monotonic() - began)
+
+    def _build_reply(
+        self, own_address: str, query: bytes, client: str, is_tcp: bool
+    ) -> bytes | asyncio.Task[bytes]:
         if self._responder is None:
             # Imported lazily, so that a node whose pods resolve no names saves the memory of the responder's
             # modules and of dnslib.

@@ -30,7 +30,8 @@ class UdpServer:
     """Answers the queries that arrive at a UDP socket.
 
     If no reply is cached, `respond` is called with the query and the client's IP address. It returns the
-    reply, a task for the reply, or b"" if nothing must be sent.
+    reply, a task for the reply, or b"" if nothing must be sent. While `is_observed` returns true, `respond`
+    is called for every query, so that it can count them.
     """
 
     def __init__(
@@ -38,19 +39,21 @@ class UdpServer:
         udp: socket.socket,
         replies: ReplyCache,
         respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]],
+        is_observed: Callable[[], bool] = bool,
     ) -> None:
         udp.setblocking(False)
         udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
         self._udp = udp
         self._replies = replies
         self._respond = respond
+        self._is_observed = is_observed
 
     def read(self) -> None:
         """Answers queries for at most one time slice. Call it when the socket is readable."""
         receive = self._udp.recvfrom
         send = self._udp.sendto
         # Both the keys (queries) and the values (replies) of `by_query` lack the message id.
-        cached_reply = self._replies.by_query.get
+        cached_reply = ({} if self._is_observed() else self._replies.by_query).get
         now = time.monotonic
         end = now() + _TIME_SLICE_S
         try:

@@ -79,6 +79,8 @@ class KernelServices:
         self.error = ""
         # Called whenever a sync changes `error`.
         self.on_error: Callable[[], None] = lambda: None
+        # Called after each sync that had changes to write, with the event loop's time at which it began.
+        self.on_synced: Callable[[float], None] = lambda began: None
         # Called when another program may have changed any nftables table, not only this agent's.
         # `routing/firewall.py` then checks again whether the machine's firewall lets the pods' packets pass.
         self.on_foreign_change: Callable[[], None] = lambda: None
@@ -207,7 +209,11 @@ class KernelServices:
 
     async def _sync_locked(self, layout: NetworkLayout) -> None:
         previous_error = self.error
+        has_changes = self._rules is None or bool(self._dirty)
+        began = asyncio.get_running_loop().time()
         self.error = await self._update_or_replace_tables(layout)
+        if has_changes:
+            self.on_synced(began)
         if self.error:
             self._wake.set()
         if self.error != previous_error:

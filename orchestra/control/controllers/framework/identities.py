@@ -29,6 +29,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "volume-copies": EXEMPT,
     # In Kubernetes, the API server or the cluster's installer makes these writes.
     "cluster-ip": API_SERVER,
+    "component-endpoints": API_SERVER,
     "crd-finalizer": API_SERVER,
     "crd-naming": API_SERVER,
     "dns-service": API_SERVER,

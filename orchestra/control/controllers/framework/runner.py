@@ -12,10 +12,11 @@ A *cooldown* is a time after a reconcile during which the same key is not reconc
 
 import asyncio
 from collections.abc import Callable, Hashable, Sized
-from typing import Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.time_slicing import iterate_time_sliced, yield_if_due
+from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -34,6 +35,9 @@ CONFLICTS_BEFORE_WARNING = 10
 # The longest back-off after an admission webhook or policy has failed. It is short, because no event
 # announces that the webhook works again or was removed.
 ADMISSION_RETRY_MAX_MS = 10_000
+# The queues of the controllers whose workers run in this process, each with its controller's name. It
+# includes the controllers that are loaded on demand. `queue_metrics.py` reads it.
+RUNNING_QUEUES: Final[dict[WorkQueue[Any], str]] = {}
 
 
 class AnyController(Protocol):
@@ -111,6 +115,7 @@ class Controller(Generic[K]):
         self._is_prepared = False
         # The user identity under which this controller's writes are made.
         author = author_of(self.name)
+        RUNNING_QUEUES[self.queue] = self.name
         try:
             if self._workers > 1:
                 await run_workers(self._process_next_key, self._workers, author)
@@ -121,13 +126,19 @@ class Controller(Generic[K]):
         except* MailboxClosed:
             # The work queue's `get` raises this once the queue is closed.
             log.debug("the queue is closed", controller=self.name)
+        finally:
+            RUNNING_QUEUES.pop(self.queue, None)
 
     async def _process_next_key(self) -> None:
         key = await self.queue.get()
         cooldown_ns = 0
         try:
             await yield_if_due()
+            meter = self.queue.meter
+            began = 0.0 if meter is None else meter.now()
             cooldown_ns = await self._reconcile(key)
+            if meter is not None:
+                meter.work.observe(meter.now() - began)
         finally:
             # The queue does not hand out a key again before `done` is called for it.
             if cooldown_ns:

@@ -26,6 +26,7 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
     MANAGED_BY_LABEL,
     SERVICE_NAME_LABEL,
     is_managed,
+    lists_components,
     needs_managed_slices,
 )
 from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
@@ -42,6 +43,10 @@ _BUCKET_CAPACITY_SECONDS = 10
 
 def _is_mirror(endpoint_slice: discovery.EndpointSlice) -> bool:
     return endpoint_slice.metadata.labels.get(MANAGED_BY_LABEL) == endpoints_mirroring.MIRRORED_BY
+
+
+def _fills_endpoints(endpoint_slice: discovery.EndpointSlice) -> bool:
+    return is_managed(endpoint_slice) or lists_components(endpoint_slice)
 
 
 class MirroringReconciler:
@@ -85,7 +90,9 @@ class MirroringReconciler:
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
     ) -> None:
         for endpoint_slice in (old, new):
-            if endpoint_slice is not None and (is_managed(endpoint_slice) or _is_mirror(endpoint_slice)):
+            if endpoint_slice is not None and (
+                _fills_endpoints(endpoint_slice) or _is_mirror(endpoint_slice)
+            ):
                 self.queue.add(
                     (
                         endpoint_slice.metadata.namespace,
@@ -113,7 +120,7 @@ class MirroringReconciler:
             ):
                 await unless_gone(self._writes.delete(key, endpoints))
             return DONE
-        managed = list(filter(is_managed, slices))
+        managed = list(filter(_fills_endpoints, slices))
         # `needs_managed_slices` is true for a Service that has a selector and is not an ExternalName.
         if not managed or not needs_managed_slices(service) or service.metadata.HasField("deletionTimestamp"):
             return DONE

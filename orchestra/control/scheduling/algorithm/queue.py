@@ -32,6 +32,8 @@ class _Entry:
     priority: int
     # A sequence number, which orders pods of the same priority.
     arrival: int
+    # When the pod was added.
+    added_ns: int
     failures: int = 0
     backoff_end_ns: int = 0
     # When the pod becomes active if nothing changes: the time of its item in `_timed`.
@@ -69,11 +71,11 @@ class SchedulingQueue:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def add(self, key: str, priority: int = 0) -> None:
+    def add(self, key: str, priority: int = 0, now_ns: int = 0) -> None:
         """Adds a pod. Does nothing if the queue has it."""
         if key not in self._entries:
             self._arrivals += 1
-            entry = self._entries[key] = _Entry(key, priority, self._arrivals)
+            entry = self._entries[key] = _Entry(key, priority, self._arrivals, now_ns)
             self._activate(entry)
 
     def remove(self, key: str) -> None:
@@ -99,6 +101,20 @@ class SchedulingQueue:
         """Returns a pod's place in the order of the queue. The lowest goes first."""
         entry = self._entries[key]
         return -entry.priority, entry.arrival
+
+    def history(self, key: str) -> tuple[int, int]:
+        """Returns when a pod was added, and how many of its attempts have failed."""
+        entry = self._entries[key]
+        return entry.added_ns, entry.failures
+
+    def count_by_state(self, now_ns: int) -> dict[str, int]:
+        """Returns the number of pods in each of the three states, by kube-scheduler's names for them."""
+        counts = {"active": len(self._entries), "backoff": 0, "unschedulable": 0}
+        for due_ns, key, stamp in self._timed:
+            if due_ns > now_ns and self._is_current(key, stamp):
+                counts["active"] -= 1
+                counts["unschedulable" if self._entries[key].is_unschedulable else "backoff"] += 1
+        return counts
 
     def pop(self, now_ns: int) -> str | None:
         """Returns the key of the next pod to schedule, or None.

@@ -22,6 +22,7 @@ from typing import Any, Final, TypeVar
 
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.aio.prometheus import Metrics
+from orchestra.base.excused_waits import excused_wait
 from orchestra.objects.kinds import (
     FLOW_SCHEMA,
     PRIORITY_LEVEL_CONFIGURATION,
@@ -146,7 +147,8 @@ class FlowControl:
         try:
             # `arrive` gives the request a seat and returns True, or else queues it.
             if not self._seats.arrive(request, now):
-                await self._wait_for_seat(request)
+                with excused_wait():
+                    await self._wait_for_seat(request)
             if attributes.verb == "watch":
                 self.unseat(request)
             result: T = await self._paced(request, serve())

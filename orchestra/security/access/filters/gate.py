@@ -23,6 +23,7 @@ from orchestra.aio.rpc.contract import Context, Metadata
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.aio.rpc.status import code_of
 from orchestra.base.errors import ApiError, TooManyRequests, Unavailable
+from orchestra.base.histogram import Histogram
 from orchestra.base.log import get_logger
 from orchestra.security.access.authn.authenticator import (
     Authenticator,
@@ -47,6 +48,10 @@ _NO_ATTRIBUTES: Final = Attributes(verb="")
 # A master also serves etcd's API, whose clients send their token under this metadata key.
 _ETCD_TOKEN: Final = "token"
 _CATCH_UP_SECONDS: Final = 3.0
+# The buckets of kube-apiserver's histogram of certificate lifetimes, from 0 to 360 days.
+_LIFETIME_BOUNDS_SECONDS: Final = tuple(
+    1800 * half_hours for half_hours in (0, 1, 2, 4, 12, 24, 48, 96, 192, 336, 1440, 4320, 8640, 17280)
+)
 # The shortest and the longest interval between two checks of the open streams.
 _RECHECK_SECONDS_MIN: Final = 0.1
 _RECHECK_SECONDS_MAX: Final = 60.0
@@ -117,6 +122,8 @@ class Gate:
         self.limits = limits
         # API Priority and Fairness.
         self.flows = FlowControl()
+        # The seconds until expiry of the client certificates that were presented, if they expire.
+        self.certificate_lifetimes = Histogram(_LIFETIME_BOUNDS_SECONDS)
         # The open streams, by the task that serves each.
         self.streams: dict[asyncio.Task[Any], OpenStream] = {}
         # Incremented whenever a credential or a right may have been removed.
@@ -203,6 +210,8 @@ class Gate:
         identity = await self._find_with_retry(
             lambda: self._authenticator.identify(context, _bearer_token(metadata))
         )
+        if identity.expires_seconds and not _bearer_token(metadata) and context.peer_certificate():
+            self.certificate_lifetimes.observe(identity.expires_seconds - time.time())
         user, rights = parse_impersonation(metadata)
         # `expires_seconds` is the Unix time at which the credential expires, or 0 if it never does.
         is_exempt = identity.user.is_superuser and not rights and not identity.expires_seconds

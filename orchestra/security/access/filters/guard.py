@@ -93,6 +93,8 @@ class PortGuard:
         self._gate = gate
         self._rules = rules
         self._refuse = refuse
+        # The functions that `on_renewal` has subscribed to the master's keys.
+        self._listeners: list[Callable[[], None]] = []
 
     @property
     def tls(self) -> Tls | None:
@@ -126,6 +128,12 @@ class PortGuard:
                     keys.stage_max = pb.OPEN
 
         keys.subscribe(changed)
+        self._listeners.append(changed)
+
+    def close(self) -> None:
+        """Ends the calls of `on_renewal`, for a server that stops while the master keeps running."""
+        while self._listeners:
+            self._gate.keys.unsubscribe(self._listeners.pop())
 
     def protect(self, method: Method) -> Method:
         """Wraps a method so that its calls pass the Gate first. Raises: KeyError if it has no rule."""

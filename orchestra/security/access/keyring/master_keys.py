@@ -163,6 +163,10 @@ class MasterKeys:
         """Registers a function that is called after each change of the keys."""
         self._listeners.append(listener)
 
+    def unsubscribe(self, listener: Callable[[], None]) -> None:
+        """Removes a function that `subscribe` has registered."""
+        self._listeners.remove(listener)
+
     async def wait_until(self, condition: Callable[[], object]) -> None:
         """Waits until `condition` returns a true value. It is evaluated after each new Trust record."""
         while not condition():

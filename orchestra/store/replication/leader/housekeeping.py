@@ -156,6 +156,8 @@ class RoleTracker:
     ) -> None:
         # This is None while the member does not lead, or has not applied all entries of earlier terms.
         self.housekeeping: Housekeeping | None = None
+        # How often the member has learned of a new leader, for the metrics.
+        self.leader_changes = 0
         self._core = core
         self._applier = applier
         self._requests = requests
@@ -189,6 +191,8 @@ class RoleTracker:
             self._requests.proposals.set_leading(leads)
         if old_leader != core.leader:
             self._requests.leader.set_leader(core.leader)
+            if core.leader:
+                self.leader_changes += 1
         return True
 
     def start_housekeeping_if_due(self) -> bool:

@@ -10,14 +10,14 @@ process.
 import asyncio
 import random
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
 from orchestra.aio.rpc.contract import AccessGuard
 from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.replication.network.messages import PeerMessage
-from orchestra.store.replication.network.peer_link import LinkIdentity, PeerLink
+from orchestra.store.replication.network.peer_link import LinkIdentity, PeerLink, size_of
 from orchestra.store.replication.network.server import PeerCallbacks, PeersServer
 from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
 
@@ -144,6 +144,10 @@ class GrpcTransport:
         """Returns the ids of the peers with an open link."""
         return frozenset(peer for peer, link in self._links.items() if link.is_open)
 
+    def links(self) -> Collection[PeerLink]:
+        """Returns the links to the peers, for their counters."""
+        return self._links.values()
+
     async def close(self) -> None:
         """Closes all links and stops the server. It is safe to call twice."""
         self._closed = True
@@ -156,7 +160,14 @@ class GrpcTransport:
     def _start_if_ready(self) -> None:
         if self._identity is None or self._callbacks is None:
             return
-        receive, _, _ = self._callbacks
+        deliver, _, _ = self._callbacks
+
+        def receive(messages: Sequence[PeerMessage]) -> None:
+            # All messages of a batch are from one peer.
+            if messages and (link := self._links.get(messages[0].frm)) is not None:
+                link.received_bytes += sum(map(size_of, messages))
+            deliver(messages)
+
         self._server.serve(
             self._identity,
             PeerCallbacks(receive, self._duplicate_reason, self._on_stream_opened, self._on_stream_closed),

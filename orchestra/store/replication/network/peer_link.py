@@ -108,6 +108,9 @@ class PeerLink:
         self.addresses = tuple(addresses)
         # How many messages `send` has rejected.
         self.dropped = 0
+        # The estimated size of the messages that were sent, and of those that the transport has received.
+        self.sent_bytes = 0
+        self.received_bytes = 0
         # The peer's incarnation at the last connection, or "" if it is unknown.
         self.incarnation = ""
         self._metadata = (
@@ -284,6 +287,7 @@ class PeerLink:
             size, message = self._queue.popleft()
             bytes_left -= size
             self._queued_bytes -= size
+            self.sent_bytes += size
             batch.append(message)
         return batch
 

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from orchestra.base.histogram import Histogram, exponential_bounds
 from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import NoSpace
 from orchestra.store.persistence.errors import DiskFull
@@ -44,6 +45,8 @@ _WRITES_REFUSED: Final = "writes are refused until space is freed; reads still w
 _NOT_IN_MAJORITY: Final = "this master does not count towards a majority until space is freed"
 
 log = get_logger("cluster.log")
+# The buckets of etcd's histogram of WAL syncs.
+_DURATION_BOUNDS_SECONDS = exponential_bounds(0.001, 2, 14)
 
 
 class DiskLatency:
@@ -56,9 +59,8 @@ class DiskLatency:
 
     def __init__(self) -> None:
         # Counters for the metrics, since the member started.
-        self.writes = 0
+        self.durations = Histogram(_DURATION_BOUNDS_SECONDS)
         self.slow_writes = 0
-        self.total_seconds = 0.0
         # When the write in progress began, plus the time that the process was paused; None without a write.
         self._began_at: float | None = None
         # When `begin` or `poll` was last called.
@@ -79,8 +81,7 @@ class DiskLatency:
         """Records that the write has ended, and returns how long it took."""
         seconds = self.current_write_seconds(now)
         self._began_at = None
-        self.writes += 1
-        self.total_seconds += seconds
+        self.durations.observe(seconds)
         if seconds >= SLOW_SECONDS:
             self.slow_writes += 1
             self._recent_slow.append((now, seconds))

@@ -115,6 +115,8 @@ class ProposalQueue:
         self._closed_reason: str | None = None
         self._disk_full_reason: str | None = None
         self._is_leader = False
+        # How many proposals have failed because their deadline had passed.
+        self.expired_count = 0
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -295,6 +297,7 @@ class ProposalQueue:
             if proposal.deadline > now:
                 break
             self._forget(proposal)
+            self.expired_count += 1
             if proposal.term:
                 proposal.fail(
                     StoreUnavailable(

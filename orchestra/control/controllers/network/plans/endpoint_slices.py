@@ -30,6 +30,8 @@ from orchestra.pb import core, discovery
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 MANAGED_BY_LABEL = "endpointslice.kubernetes.io/managed-by"
 MANAGED_BY = "endpointslice-controller.k8s.io"
+# The manager of the slices that list masters and nodes as Kubernetes' components (`component_endpoints.py`).
+COMPONENTS_MANAGED_BY = "component-endpoints.orchestra.dev"
 ENDPOINTS_PER_SLICE_MAX = 100
 # The annotations that ask for topology aware routing. The first one, which is deprecated, takes precedence.
 _TOPOLOGY_ANNOTATIONS = ("service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode")
@@ -119,6 +121,11 @@ def slice_labels(service: core.Service) -> dict[str, str]:
 def is_managed(endpoint_slice: discovery.EndpointSlice) -> bool:
     """Whether the EndpointSlice controller manages the slice."""
     return endpoint_slice.metadata.labels.get(MANAGED_BY_LABEL) == MANAGED_BY
+
+
+def lists_components(endpoint_slice: discovery.EndpointSlice) -> bool:
+    """Whether the slice lists masters or nodes in place of the pods of Kubernetes' components."""
+    return endpoint_slice.metadata.labels.get(MANAGED_BY_LABEL) == COMPONENTS_MANAGED_BY
 
 
 def pod_change_affects_slices(old: core.Pod | None, new: core.Pod | None) -> bool:

@@ -78,7 +78,8 @@ def build_endpoints(
         ports = tuple(port.SerializeToString() for port in endpoint_slice.ports)
         for endpoint in endpoint_slice.endpoints[:]:
             conditions = endpoint.conditions
-            name = endpoint.targetRef.name
+            # An endpoint that is a master or a node has no pod.
+            name = endpoint.targetRef.name or "".join(endpoint.addresses[:1])
             if conditions.ready or not conditions.terminating:
                 pods.setdefault(name, (not conditions.ready, name, endpoint, endpoint_slice, ports))
     metadata.annotations.pop(OVER_CAPACITY, None)

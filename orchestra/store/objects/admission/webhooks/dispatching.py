@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.base.errors import ApiError, BadRequest, Invalid
+from orchestra.base.excused_waits import excused_wait
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import json_patch
@@ -113,7 +114,7 @@ class WebhookReviewer(Reviewer):
         has_changed = False
         await attributes.check_preconditions()
         try:
-            with attributes.author.waiting():
+            with attributes.author.waiting(), excused_wait():
                 # This returns the webhook's JSON patch, and raises an ApiError if it denies the request.
                 operations = await self.calls.call(hook, attributes, form, round_)
             if operations:
@@ -181,7 +182,7 @@ class WebhookReviewer(Reviewer):
             except ApiError as error:
                 errors.append(error)
 
-        with attributes.author.waiting():
+        with attributes.author.waiting(), excused_wait():
             for _, form in matching:
                 # This caches the objects' encoded JSON, so that the concurrent calls do not each encode them.
                 await attributes.encoded_documents(form)
