@@ -1,6 +1,6 @@
 """Measures a `WorkQueue` for Prometheus. `control/controllers/framework/queue_metrics.py` attaches it."""
 
-import asyncio
+import time
 from collections.abc import Hashable
 from typing import Final
 
@@ -19,7 +19,8 @@ class QueueMeter:
         # The seconds that keys have waited for a worker, and that workers have spent on them.
         self.waits = Histogram(_BOUNDS_SECONDS)
         self.work = Histogram(_BOUNDS_SECONDS)
-        self.now = asyncio.get_running_loop().time
+        # The event loop's own clock has a resolution of only a millisecond.
+        self.now = time.monotonic
         # When each waiting key was queued. A key that was queued before the meter was attached is missing.
         self._queued_at: dict[Hashable, float] = {}
 

@@ -86,7 +86,7 @@ class ComponentPorts:
             self._local_master_ports = ports
             host = ip_address(LOCAL_API_HOST)
             frontends = {
-                NatFrontend(host, socket.IPPROTO_TCP.value, port): NatTarget(Rank.MASTER) for port in ports
+                NatFrontend(host, socket.IPPROTO_TCP, port): NatTarget(Rank.MASTER) for port in ports
             }
             self._rules.set_extra_frontends(
                 "master-metrics", lambda layout: frontends if layout.family(host.version) else {}

@@ -3,7 +3,6 @@
 Source: Kubernetes, pkg/proxy/metrics/metrics.go.
 """
 
-import asyncio
 import time
 from typing import Final
 
@@ -16,11 +15,10 @@ _BOUNDS_SECONDS: Final = exponential_bounds(0.001, 2, 15)
 
 
 class RulesMeter:
-    """Observes the catalog and the rules from its creation on. Times are the event loop's."""
+    """Observes the catalog and the rules from its creation on. Times are monotonic seconds."""
 
     def __init__(self, catalog: ServiceCatalog, rules: KernelServices) -> None:
         self._rules = rules
-        self._now = asyncio.get_running_loop().time
         self._syncs = Histogram(_BOUNDS_SECONDS)
         self._delays = Histogram(_BOUNDS_SECONDS)
         self._failures = 0
@@ -36,10 +34,10 @@ class RulesMeter:
     def _service_changed(self, key: ServiceKey) -> None:
         # A node without a pod network has no rules, and would never remove the entry.
         if self._rules.has_layout:
-            self._changed_at.setdefault(key, self._now())
+            self._changed_at.setdefault(key, time.monotonic())
 
     def _synced(self, began: float) -> None:
-        now = self._now()
+        now = time.monotonic()
         self._syncs.observe(now - began)
         if self._rules.error:
             self._failures += 1

@@ -14,6 +14,7 @@ flow is stale if it leads to an endpoint that its frontend no longer has.
 import asyncio
 import contextlib
 import os
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, Protocol
 
@@ -79,7 +80,7 @@ class KernelServices:
         self.error = ""
         # Called whenever a sync changes `error`.
         self.on_error: Callable[[], None] = lambda: None
-        # Called after each sync that had changes to write, with the event loop's time at which it began.
+        # Called after each sync that had changes to write, with the monotonic time at which it began.
         self.on_synced: Callable[[float], None] = lambda began: None
         # Called when another program may have changed any nftables table, not only this agent's.
         # `routing/firewall.py` then checks again whether the machine's firewall lets the pods' packets pass.
@@ -210,7 +211,7 @@ class KernelServices:
     async def _sync_locked(self, layout: NetworkLayout) -> None:
         previous_error = self.error
         has_changes = self._rules is None or bool(self._dirty)
-        began = asyncio.get_running_loop().time()
+        began = time.monotonic()
         self.error = await self._update_or_replace_tables(layout)
         if has_changes:
             self.on_synced(began)

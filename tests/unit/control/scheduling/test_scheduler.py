@@ -19,6 +19,8 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.unit.control.scheduling.making import HOST, apart, labelled, near, spread
 from tests.unit.objects.traffic import making
+from orchestra.aio.prometheus import Metrics
+from tests.scrapes import Scrape
 from tests.waiting import until
 
 
@@ -343,3 +345,25 @@ async def test_a_pod_that_is_resized_while_it_is_being_bound_counts_with_its_new
         await bound(objects, "grown")
         await add_pod(objects, "next", "600m")
         await refused(objects, "next")
+
+
+async def test_metrics_count_attempts_and_pending_pods() -> None:
+    async with scheduling() as (objects, scheduler):
+        scheduler.add_metrics(Metrics())
+        await add_node(objects, "a")
+        await add_pod(objects, "first")
+        await bound(objects, "first")
+        await add_pod(objects, "second")
+        await refused(objects, "second")
+        scheduler.add_metrics(metrics := Metrics())
+        assert Scrape(metrics.text()).total("scheduler_pending_pods", queue="unschedulable") == 1
+        await asyncio.sleep(30)
+        await add_node(objects, "b")
+        await bound(objects, "second")
+        await asyncio.sleep(1)
+        scheduler.add_metrics(metrics := Metrics())
+    found = Scrape(metrics.text())
+    assert found.total("scheduler_pending_pods") == 0
+    assert found.total("scheduler_schedule_attempts_total", result="scheduled") == 2
+    assert found.total("scheduler_schedule_attempts_total", result="unschedulable") >= 1
+    assert 30 <= found.total("scheduler_pod_scheduling_sli_duration_seconds_sum") < 40

@@ -1,0 +1,172 @@
+"""A monitoring stack's Services lead to the metrics of the scheduler, controllers, store, rules and DNS."""
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+
+from orchestra.client import Client
+from orchestra.objects import intstr
+from orchestra.objects.components import (
+    CONTROLLER_MANAGER,
+    DNS,
+    ETCD,
+    KUBE_PROXY,
+    MASTER_COMPONENTS,
+    NODE_COMPONENTS,
+    SCHEDULER,
+    Component,
+)
+from orchestra.objects.kinds import ENDPOINTS, POD, SERVICE
+from orchestra.pb import core, rbac
+from tests.integration.clusters import PATIENT, cluster_of
+from tests.scrapes import Scrape
+from tests.waiting import until
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the nodes' rules and DNS server need root")
+
+# Resolves a name twice, and waits until it can connect to each HOST:PORT among its arguments.
+PROBE = """
+getent hosts kubernetes.default && getent hosts kubernetes.default
+for each; do until timeout 1 bash -c "</dev/tcp/${each/:/\\/}"; do sleep 0.1; done; done
+"""
+
+
+class Scraper:
+    """Finds targets in Endpoints and scrapes them, as Prometheus does."""
+
+    def __init__(self, client: Client, session: aiohttp.ClientSession) -> None:
+        self._client = client
+        self._session = session
+
+    async def add_service(self, component: Component) -> None:
+        port = core.ServicePort(name="metrics", port=component.port, targetPort=intstr.of(component.port))
+        spec = {"clusterIP": "None", "selector": {component.label: component.name}, "ports": [port]}
+        metadata = {"namespace": "kube-system", "name": f"stack-{component.name}"}
+        await self._client.create(core.Service(metadata=metadata, spec=spec))
+
+    async def token(self, name: str, *rules: dict) -> str:
+        """Returns the token of a new ServiceAccount with these rights."""
+        metadata = {"name": name}
+        await self._client.create(core.ServiceAccount(metadata={**metadata, "namespace": "default"}))
+        await self._client.create(rbac.ClusterRole(metadata=metadata, rules=rules))
+        role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": name}
+        subject = {"kind": "ServiceAccount", "name": name, "namespace": "default"}
+        await self._client.create(rbac.ClusterRoleBinding(metadata=metadata, roleRef=role, subjects=[subject]))
+        return await self._client.create_token("default", name)
+
+    async def targets(self, component: Component) -> list[str]:
+        listed = await self._client.list(ENDPOINTS, "kube-system")
+        return [
+            f"{address.ip}:{subset.ports[0].port}"
+            for endpoints in listed.items
+            if endpoints.metadata.name == f"stack-{component.name}"
+            for subset in endpoints.subsets
+            for address in subset.addresses
+        ]
+
+    async def get(self, url: str, token: str = "") -> tuple[int, str]:
+        """Returns the status and the body. The status is 0 if the port is closed."""
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        try:
+            async with self._session.get(url, headers=headers, ssl=False) as response:
+                return response.status, await response.text()
+        except aiohttp.ClientConnectionError:
+            return 0, ""
+
+    async def scrape(self, target: str, token: str = "") -> Scrape:
+        url = f"{'https' if token else 'http'}://{target}/metrics"
+        _, text = await until(lambda: self.get(url, token), lambda answer: answer[0] == 200)
+        return Scrape(text)
+
+
+@asynccontextmanager
+async def scraper_of(client: Client) -> AsyncIterator[Scraper]:
+    async with aiohttp.ClientSession() as session:
+        yield Scraper(client, session)
+
+
+READ_METRICS = {"nonResourceURLs": ["/metrics"], "verbs": ["get"]}
+READ_NODE_METRICS = {"apiGroups": [""], "resources": ["nodes/metrics"], "verbs": ["get"]}
+
+
+async def test_ports_open_with_their_services_and_close_with_them() -> None:
+    async with cluster_of(1) as (cluster, client), scraper_of(client) as scraper:
+        assert await scraper.get("http://127.0.0.1:2381/metrics") == (0, "")
+        token = await scraper.token("stack", READ_METRICS, READ_NODE_METRICS)
+        targets = {}
+        for component in (*MASTER_COMPONENTS, *NODE_COMPONENTS):
+            await scraper.add_service(component)
+        for component in (*MASTER_COMPONENTS, *NODE_COMPONENTS):
+            (targets[component],) = await until(lambda component=component: scraper.targets(component))
+            await scraper.scrape(targets[component], token if component.port > 10250 else "")
+
+        # A pod reaches every target, although they all are on the machine's loopback.
+        container = {"name": "c", "command": ["bash", "-ec", PROBE, "probe", *targets.values()]}
+        spec = {"restartPolicy": "Never", "containers": [container]}
+        await client.create(core.Pod(metadata={"namespace": "default", "name": "probe"}, spec=spec))
+        await until(lambda: client.get(POD, "default", "probe"), lambda pod: pod.status.phase == "Succeeded")
+        state_metrics = {"name": "state", "labels": {"app.kubernetes.io/name": "kube-state-metrics"}}
+        await client.create(
+            core.Service(metadata={**state_metrics, "namespace": "default"}, spec={"ports": [{"port": 80}]})
+        )
+
+        scheduler = await scraper.scrape(targets[SCHEDULER], token)
+        assert scheduler.total("scheduler_schedule_attempts_total", result="scheduled") == 1
+        assert (await scraper.scrape(targets[CONTROLLER_MANAGER], token)).total("workqueue_adds_total") > 0
+        store = await scraper.scrape(targets[ETCD])
+        assert store.total("etcd_server_has_leader") == 1
+        assert store.total("etcd_disk_wal_fsync_duration_seconds_count") > 0
+        dns = await scraper.scrape(targets[DNS])
+        assert dns.total("coredns_dns_requests_total") == dns.total("coredns_dns_responses_total") > 0
+        assert dns.total("coredns_cache_hits_total") > 0
+        await until(
+            lambda: scraper.scrape(targets[KUBE_PROXY]),
+            lambda found: found.total("kubeproxy_network_programming_duration_seconds_count") > 0,
+        )
+
+        without_rights = await scraper.token("nobody")
+        for component in (SCHEDULER, CONTROLLER_MANAGER):
+            url = f"https://{targets[component]}/metrics"
+            statuses = [(await scraper.get(url, each))[0] for each in ("", "made-up", without_rights)]
+            assert statuses == [401, 401, 403]
+            assert (await scraper.get(f"https://{targets[component]}/api/v1/pods", token))[0] == 404
+
+        # Only a scraper that also gets them from kube-state-metrics loses the states of objects.
+        assert "kube_pod_status_phase" not in (await scraper.scrape(cluster.server, token)).names
+        own_job = await scraper.token("own-job", READ_METRICS)
+        names = (await scraper.scrape(cluster.server, own_job)).names
+        assert {"kube_pod_status_phase", "etcd_server_is_leader"} <= names
+
+        for component, target in targets.items():
+            await client.delete(SERVICE, "kube-system", f"stack-{component.name}")
+            await until(lambda target=target: scraper.get(f"http://{target}/"), lambda answer: not answer[0])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("processes", [1, 3])
+async def test_targets_follow_the_leader(processes: int) -> None:
+    """The masters share one address here, so the next leader has to take over the ports."""
+    flags = [PATIENT, f"--processes={processes}"]
+    async with (
+        cluster_of(1, masters=3, keep=False, master_flags=flags) as (cluster, client),
+        scraper_of(client) as scraper,
+    ):
+        token = await scraper.token("own-job", READ_METRICS)
+        for component in MASTER_COMPONENTS:
+            await scraper.add_service(component)
+        for is_after_failover in (False, True):
+            if is_after_failover:
+                lost = await cluster.leader()
+                cluster.kill_machine(lost)
+                await cluster.leader(but=lost.name)
+            (target,) = await until(lambda: scraper.targets(CONTROLLER_MANAGER))
+            assert "replicaset" in (await scraper.scrape(target, token)).values_of("workqueue_depth", "name")
+            (target,) = await until(lambda: scraper.targets(ETCD))
+            store = await scraper.scrape(target)
+            assert store.total("etcd_server_has_leader") == 1
+            assert store.total("etcd_network_peer_received_bytes_total") > 0
+            api = await scraper.scrape(cluster.servers[(await cluster.leader()).name], token)
+            assert api.total("kubernetes_build_info") == api.total("etcd_server_is_leader") == 1
