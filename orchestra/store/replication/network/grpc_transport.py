@@ -164,7 +164,8 @@ class GrpcTransport:
 
         def receive(messages: Sequence[PeerMessage]) -> None:
             # All messages of a batch are from one peer.
-            if messages and (link := self._links.get(messages[0].frm)) is not None:
+            link = self._links.get(messages[0].frm) if messages else None
+            if link is not None:
                 link.received_bytes += sum(map(size_of, messages))
             deliver(messages)
 

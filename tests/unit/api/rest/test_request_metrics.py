@@ -54,7 +54,8 @@ async def test_excused_waits_count_only_in_the_whole_duration() -> None:
         await asyncio.sleep(3)
     requests = RequestMetrics()
     requests.record("create", parse_target("POST", MAPS), 201, 3.5, EXCUSED_SECONDS.get())
-    requests.add_to(metrics := Metrics())
+    metrics = Metrics()
+    requests.add_to(metrics)
     found = Scrape(metrics.text())
     assert found.total("apiserver_request_duration_seconds_bucket", le="1") == 0
     assert found.total("apiserver_request_sli_duration_seconds_bucket", le="1") == 1
@@ -64,5 +65,6 @@ def test_a_refused_eviction_is_no_termination() -> None:
     requests = RequestMetrics()
     requests.record("create", parse_target("POST", "/api/v1/namespaces/default/pods/p/eviction"), 429, 0, 0)
     requests.record("list", parse_target("GET", MAPS), 429, 0, 0)
-    requests.add_to(metrics := Metrics())
+    metrics = Metrics()
+    requests.add_to(metrics)
     assert Scrape(metrics.text()).values_of("apiserver_request_terminations_total", "verb") == {"LIST"}

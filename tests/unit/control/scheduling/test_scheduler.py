@@ -355,13 +355,15 @@ async def test_metrics_count_attempts_and_pending_pods() -> None:
         await bound(objects, "first")
         await add_pod(objects, "second")
         await refused(objects, "second")
-        scheduler.add_metrics(metrics := Metrics())
+        metrics = Metrics()
+        scheduler.add_metrics(metrics)
         assert Scrape(metrics.text()).total("scheduler_pending_pods", queue="unschedulable") == 1
         await asyncio.sleep(30)
         await add_node(objects, "b")
         await bound(objects, "second")
         await asyncio.sleep(1)
-        scheduler.add_metrics(metrics := Metrics())
+        metrics = Metrics()
+        scheduler.add_metrics(metrics)
     found = Scrape(metrics.text())
     assert found.total("scheduler_pending_pods") == 0
     assert found.total("scheduler_schedule_attempts_total", result="scheduled") == 2

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.steps import batches
-from orchestra.base.versions import orchestra_version_of
 from orchestra.control.controllers.network.plans.endpoint_slices import (
     COMPONENTS_MANAGED_BY,
     ENDPOINTS_PER_SLICE_MAX,
@@ -23,7 +22,7 @@ from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_probl
 from orchestra.pb import core, discovery
 
 # The agents of these releases do not open the ports. Listing them would raise alerts during an upgrade.
-_OLD_RELEASES: Final = ("0.1.", "0.2.", "0.3.", "0.4.", "0.5.")
+_OLD_RELEASES: Final = ("0.4.", "0.5.")
 
 
 class Target(NamedTuple):
@@ -40,9 +39,9 @@ def node_target(node: core.Node | None, component: Component) -> Target | None:
     """Returns the target of a component on a node, or None if the node does not run that component."""
     if node is None:
         return None
-    version = node.status.nodeInfo.kubeletVersion
-    # A Node that a user has created, or a real kubelet's, has no Orchestra version.
-    if "+orchestra." not in version or orchestra_version_of(version).startswith(_OLD_RELEASES):
+    # This is empty for a Node that a user has created, and for the oldest agents.
+    release = node.status.nodeInfo.kubeletVersion.partition("+orchestra.")[2]
+    if not release or release.startswith(_OLD_RELEASES):
         return None
     # An agent runs its DNS server only if the node has a pod network.
     if component is DNS and not gives_pods_addresses(node):

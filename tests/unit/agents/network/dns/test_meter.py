@@ -9,7 +9,8 @@ from tests.scrapes import Scrape
 
 
 def scrape(meter: DnsMeter, *cached: bytes) -> Scrape:
-    meter.add_to(metrics := Metrics(), cached)
+    metrics = Metrics()
+    meter.add_to(metrics, cached)
     return Scrape(metrics.text())
 
 

@@ -111,7 +111,8 @@ async def test_endpoints_follow_masters_and_nodes_and_nothing_is_written_when_id
 
 async def test_each_work_queue_is_measured_and_reported_in_one_place(world: World) -> None:
     def scrape(*, of_api_server: bool) -> Scrape:
-        add_queue_metrics(metrics := Metrics(), of_api_server=of_api_server)
+        metrics = Metrics()
+        add_queue_metrics(metrics, of_api_server=of_api_server)
         return Scrape(metrics.text())
 
     await world.settle()
