@@ -129,6 +129,7 @@ NAMES = [
     "ingress-nginx",
     "kopf",
     "ansible",
+    "monitoring",
     "cert-manager",
     "device-plugins",
     "conformance-suite",
@@ -147,6 +148,7 @@ _NOT_FOR_TESTS = (
     "conformance-suite",
     "coredns",
     "invalid-packets",
+    "monitoring",
     "gateway-suite",
 )
 # The name `tests` stands for these.

@@ -29,7 +29,9 @@ class Scrape:
     def total(self, metric: str, /, **wanted: str) -> float:
         """Returns the sum of a metric's samples that have these labels."""
         return sum(
-            value for name, labels, value in self.samples if name == metric and wanted.items() <= labels.items()
+            value
+            for name, labels, value in self.samples
+            if name == metric and wanted.items() <= labels.items()
         )
 
     def values_of(self, metric: str, label: str) -> set[str]:

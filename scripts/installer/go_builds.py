@@ -184,7 +184,33 @@ def _ingress_nginx() -> None:
     make_once(folder.name, module.iterdir(), build)
 
 
+def _monitoring() -> None:
+    """Builds the programs of the monitoring charts, and unpacks Debian's Alertmanager and node-exporter."""
+    modules = [ROOT / "scripts/official/monitoring" / name for name in ("programs", "metrics_server")]
+    folder = TOOLS / "monitoring"
+    flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
+    # These leave out Prometheus' discovery of every cloud, which is most of its code.
+    tags = "-tags=remove_all_sd,enable_kubernetes_sd"
+
+    def build() -> None:
+        if not shutil.which("apt-get"):
+            raise NotInstalled("Alertmanager and node-exporter are Debian's, and apt-get is missing")
+        provide("go")
+        say("building Prometheus, its operator and two exporters (once; about ten minutes of a core)")
+        for module in modules:
+            _go(module, "build", *flags, tags, "-o", f"{folder}/", "tool")
+        if os.geteuid() == 0:
+            run(*APT, "update")
+        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+            run(*APT, "download", "prometheus-alertmanager", "prometheus-node-exporter", cwd=work)
+            for package in Path(work).iterdir():
+                run("dpkg-deb", "--extract", package, folder / "debian")
+
+    make_once(folder.name, [path for module in modules for path in module.iterdir()], build)
+
+
 STEPS = {
+    "monitoring": _monitoring,
     "conformance-suite": _conformance_suite,
     "gateway-api": _gateway_api,
     "gateway-suite": _gateway_suite,

@@ -69,9 +69,9 @@ from orchestra.store.objects.worker_pool import run_workers
 from orchestra.store.storage_capacity import CapacityTracker, refused_node
 
 if TYPE_CHECKING:
+    from orchestra.aio.prometheus import Metrics
     from orchestra.control.scheduling.device_claims import DeviceClaims
     from orchestra.control.scheduling.devices.constraints import DeviceNeeds
-    from orchestra.aio.prometheus import Metrics
     from orchestra.control.scheduling.meter import SchedulerMeter
     from orchestra.pb import networking
 

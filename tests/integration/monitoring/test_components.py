@@ -54,7 +54,9 @@ class Scraper:
         await self._client.create(rbac.ClusterRole(metadata=metadata, rules=rules))
         role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": name}
         subject = {"kind": "ServiceAccount", "name": name, "namespace": "default"}
-        await self._client.create(rbac.ClusterRoleBinding(metadata=metadata, roleRef=role, subjects=[subject]))
+        await self._client.create(
+            rbac.ClusterRoleBinding(metadata=metadata, roleRef=role, subjects=[subject])
+        )
         return await self._client.create_token("default", name)
 
     async def targets(self, component: Component) -> list[str]:

@@ -8,14 +8,12 @@ tool (
 	github.com/prometheus-operator/prometheus-operator/cmd/prometheus-config-reloader
 	github.com/prometheus/prometheus/cmd/prometheus
 	k8s.io/kube-state-metrics/v2
-	sigs.k8s.io/metrics-server/cmd/metrics-server
 )
 
 require (
 	github.com/prometheus-operator/prometheus-operator v0.88.0
 	github.com/prometheus/prometheus v0.309.1
 	k8s.io/kube-state-metrics/v2 v2.18.0
-	sigs.k8s.io/metrics-server v0.8.1
 )
 
 require (

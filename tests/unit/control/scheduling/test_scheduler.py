@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.aio.prometheus import Metrics
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.scheduling.scheduler import Scheduler
@@ -17,10 +18,9 @@ from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.scrapes import Scrape
 from tests.unit.control.scheduling.making import HOST, apart, labelled, near, spread
 from tests.unit.objects.traffic import making
-from orchestra.aio.prometheus import Metrics
-from tests.scrapes import Scrape
 from tests.waiting import until
 
 

@@ -1,0 +1,1 @@
+"""`./scripts/monitoring-report`: runs the usual monitoring charts on a new cluster, and reports what they see."""
