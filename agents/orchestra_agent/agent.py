@@ -230,6 +230,7 @@ class Agent:
             await parts.api.close()
             await parts.images.close()
             await parts.streams.close()
+            await parts.kubelet_api.close()
             await parts.node_port_proxy.close()
             if network is not None:
                 parts.published_ports.close()
@@ -320,11 +321,7 @@ class Agent:
     async def _serve_metrics(self) -> None:
         from orchestra_agent.server.monitoring.prometheus import serve
 
-        parts = self.parts
-        settings = parts.settings
-        await serve(
-            settings.name, settings.metrics_listen, parts.pod_meter.runtime, parts.registry, parts.ingress
-        )
+        await serve(self.parts, self.parts.settings.metrics_listen)
 
     async def _handle_exits(self) -> None:
         """Passes the exit of each container from the spawner to the worker of its pod."""

@@ -103,3 +103,5 @@ class AgentSettings:
     proxy_ports: Mapping[int, int] = field(default_factory=dict)
     # The port at which load balancers check whether the node serves Services, or 0 for none.
     health_port: int = 0
+    # The port at which the node serves the kubelet's API, or 0 for none.
+    kubelet_port: int = 0

@@ -75,9 +75,12 @@ class Metrics:
             lines = self.families[name] = [f"# HELP {name} {help_}", f"# TYPE {name} {kind}"]
         return lines
 
-    def text(self) -> str:
-        """Returns all samples in the text format."""
-        return "\n".join([*chain.from_iterable(self.families.values()), ""])
+    def text(self, timestamp_ms: int | None = None) -> str:
+        """Returns all samples in the text format, each with the Unix time `timestamp_ms` if that is given."""
+        lines = [*chain.from_iterable(self.families.values())]
+        if timestamp_ms is not None:
+            lines = [line if line.startswith("#") else f"{line} {timestamp_ms}" for line in lines]
+        return "\n".join([*lines, ""])
 
 
 def _label_pairs(labels: Mapping[str, str]) -> str:

@@ -18,6 +18,8 @@ LOCAL_API_HOST = "127.77.255.1"
 # The default ports of a master: one for its API, and one for replication between masters.
 API_PORT = 7070
 PEER_PORT = 7071
+# The default port at which an agent serves the kubelet's API.
+KUBELET_PORT = 10250
 
 
 def host_port(host: str, port: int) -> str:

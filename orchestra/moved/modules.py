@@ -42,7 +42,7 @@ MOVED = {
     "orchestra.api.rest.aggregation.listing": "orchestra.api.rest.aggregation.discovery",
     "orchestra.api.rest.bodies": "orchestra.api.rest.calls",
     "orchestra.api.rest.dashboard.door": "orchestra.api.rest.dashboard.handler",
-    "orchestra.api.rest.monitoring.pages": "orchestra.api.rest.monitoring.kubelet_metrics",
+    "orchestra.api.rest.monitoring.pages": "orchestra.kubelet.usage_pages",
     "orchestra.api.rest.openapi.foreign": "orchestra.api.rest.openapi.aggregated",
     "orchestra.api.rest.options": "orchestra.api.rest.writing",
     "orchestra.api.rest.pods.connecting": "orchestra.api.rest.pods.admission",

@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from orchestra.api.rest.monitoring import kubelet_metrics
+from orchestra.kubelet import usage_pages
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as pb
 from scripts.reference_pages.markdown import IncompleteSource, code, escaped, page, product_sources, table
@@ -36,8 +36,9 @@ _MASTER_TERMS: Final = """\
 - *Backups* are the scheduled backups of the cluster, which the flag `--backup-to` turns on. Their
   `result` is `success` or `failure`.
 - A *webhook* is an admission webhook. `configuration` names its webhook configuration, and `type` is
-  `admit` (mutating) or `validating`. `outcome` is `allowed`, `denied`, `failed`, or `ignored` if the call failed but
-  the request was let through. `rejected` is `true` for `denied` and `failed`, and otherwise `false`.
+  `admit` (mutating) or `validating`. `outcome` is `allowed`, `denied`, `failed`, or `ignored` if the call
+  failed but the request was let through. `rejected` is `true` for `denied` and `failed`, and otherwise
+  `false`.
 - The `apiserver_flowcontrol_*` metrics are those of Kubernetes' API Priority and Fairness.
 - The *metrics of pods* are the `kube_pod_*` metrics. All are omitted while the cluster has too many pods.
 - A gauge that is "1 while" something holds is absent at other times, not 0.
@@ -204,16 +205,18 @@ def _metric_of(path: str, call: ast.Call, metric_type: str, scope: _Scope) -> Me
     return Metric(name, metric_type, tuple(sorted(labels)), help_text)
 
 
-def _sample_node() -> kubelet_metrics.KubeletPages:
+def _sample_node() -> usage_pages.KubeletPages:
     """Returns the pages of a node with one container, for which everything is measured."""
-    counters = [*kubelet_metrics.CADVISOR_SERIES, *kubelet_metrics.MACHINE_SERIES]
+    counters = [*usage_pages.CADVISOR_SERIES, *usage_pages.MACHINE_SERIES]
     traffic = {name: 1 for name in counters if name.startswith(("rx_", "tx_"))}
-    others = {name: 1 for name in counters if name not in traffic}
+    disk = dict.fromkeys(("reads", "writes", "read_bytes", "written_bytes"), 1)
+    others = {name: 1 for name in counters if name not in traffic and name not in disk}
     stats = pb.NodeStats()
     for uid, container in (("", ""), ("uid", ""), ("uid", "main")):
         stats.counters.add(uid=uid, container=container, values=others)
     stats.counters.add(uid="uid", interface="eth0", values=traffic)
-    return kubelet_metrics.KubeletPages("node", [core.Pod(metadata={"uid": "uid"})], stats, now_ns=0)
+    stats.counters.add(uid="uid", container="main", device="/dev/sda", values=disk)
+    return usage_pages.KubeletPages("node", [core.Pod(metadata={"uid": "uid"})], stats, now_ns=0)
 
 
 def _scraped(text: str) -> Iterator[Metric]:

@@ -55,7 +55,9 @@ class MasterHandler:
 
     def heartbeat(self) -> wire.Heartbeat:
         """Measures the node's resource usage."""
-        return self._parts.status.heartbeat(len(self._parts.registry))
+        heartbeat = self._parts.status.heartbeat(len(self._parts.registry))
+        self._parts.pod_meter.node_cpu_millis = heartbeat.cpu_millis
+        return heartbeat
 
     async def apply_updates(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Applies a batch of changed objects.
@@ -140,6 +142,6 @@ class MasterHandler:
         """
         parts = self._parts
         if order.HasField("measure"):
-            parts.pod_meter.answer(order.measure, stub, parts.context, parts.registry)
+            parts.pod_meter.answer(order.measure, stub)
         else:
             parts.streams.handle(order, stub)

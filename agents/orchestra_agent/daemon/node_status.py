@@ -30,6 +30,7 @@ class NodeStatus:
     pressure_conditions: returns MemoryPressure and similar conditions.
     images: returns the node's images. Its argument is the node's IP address, from which other nodes may
         download some of these images.
+    kubelet_port: opens the kubelet's port if necessary, and returns its number or 0.
     """
 
     def __init__(
@@ -44,9 +45,11 @@ class NodeStatus:
         pressure_conditions: Callable[[], Iterable[core.NodeCondition]],
         images: Callable[[str], wire.ImageReport],
         devices: NodeDevices,
+        kubelet_port: Callable[[], int],
     ) -> None:
         self._devices = devices
         self._images = images
+        self._kubelet_port = kubelet_port
         self.settings = settings
         self._runtime = runtime
         self._capacity = capacity
@@ -77,12 +80,13 @@ class NodeStatus:
             follows_loads=True,
             # The master may send a pod's ServiceAccount token together with the pod.
             takes_tokens=True,
-            # The master may ask for the logs of the node itself.
-            serves_node_logs=True,
             # The master may send pods that have ResourceClaims.
             prepares_claims=True,
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
+            # The master may ask for the pages of the kubelet's API.
+            serves_kubelet_api=True,
+            kubelet_port=self._kubelet_port(),
             features=core.NodeFeatures(supplementalGroupsPolicy=True),
             runtime_handlers=self._runtime_handlers(),
             # By `home`, the master tells a restarted agent from a second one with the same node name.
@@ -135,6 +139,7 @@ class NodeStatus:
             images=self._images(self._address.value),
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
+            kubelet_port=self._kubelet_port(),
         )
 
     def _runtime_handlers(self) -> list[core.NodeRuntimeHandler]:

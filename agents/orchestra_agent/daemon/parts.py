@@ -52,6 +52,7 @@ from orchestra_agent.pods.managers.lease import NodeLease
 from orchestra_agent.pods.managers.static_pods import StaticPodManager
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.server.http.loader import KubeletApi
 from orchestra_agent.server.monitoring.metering import PodMeter
 from orchestra_agent.server.streams.dispatcher import StreamServer
 from orchestra_agent.settings import AgentSettings
@@ -121,8 +122,12 @@ class AgentParts:
         self.node_port_proxy.enable_scale_to_zero(lambda: self.scale_to_zero.waker)
         # The node's image store, which also shares images with other nodes.
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
+        # Serves the kubelet's API, at the node's own port and through the masters.
+        self.kubelet_api: KubeletApi = KubeletApi(self)
         # Serves logs, exec, attach and port-forward, and requests to manage images or to copy volumes' files.
-        self.streams: StreamServer = StreamServer(self.registry.get, self.images, lambda: self.context)
+        self.streams: StreamServer = StreamServer(
+            self.registry.get, self.images, lambda: self.context, self.kubelet_api.relay
+        )
         # Builds the agent's Kubernetes Events, and counts their repetitions.
         self.events = EventCorrelator(settings.name, self.clock)
         # The on-disk copy of the node's pods, Services and so on. With it, the agent can start the pods even
@@ -273,7 +278,7 @@ class AgentParts:
             partial(self.reporter.record, None),
         )
         # Measures the pods' resource usage.
-        self.pod_meter = PodMeter(runtime, self.clock, lambda: self.ingress.monitor)
+        self.pod_meter: PodMeter = PodMeter(self)
         self.evictions = EvictionManager(self.context, self.registry, self.reporter.node_changed)
         # Returns the Node's pressure conditions that are true now, such as MemoryPressure.
         self.context.pressure_conditions = self.evictions.current
@@ -288,6 +293,7 @@ class AgentParts:
             lambda: [*self.evictions.conditions(), *self.rebooter.conditions(self.clock.wall_ns())],
             self.images.report,
             self.devices,
+            self.kubelet_api.listen,
         )
         # Saves the state of these components in `store`, and loads it when the agent starts.
         self.persistence = Persistence(

@@ -5,9 +5,9 @@ The master is the control plane, to which the agent reports.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import field
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from orchestra.base.clock import Clock
 from orchestra.base.records import dataclass
@@ -29,6 +29,9 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
+
+if TYPE_CHECKING:
+    from orchestra_agent.volumes.stats import VolumeStats
 
 
 class Reporter(Protocol):
@@ -60,6 +63,10 @@ def _already_set_event() -> asyncio.Event:
 
 async def _do_nothing(*_: object) -> None:
     return
+
+
+async def _no_stats(pod: core.Pod) -> "Mapping[str, VolumeStats]":
+    return {}
 
 
 def _unlimited(uid: str) -> NodeResources:
@@ -126,6 +133,8 @@ class WorkerContext:
     volume_views: KubeletViews = field(default_factory=KubeletViews)
     # The PersistentVolumes that the node's pods use.
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
+    # Returns the stats of a pod's CSI volumes, by their names in its spec. It may be cancelled.
+    csi_volume_stats: "Callable[[core.Pod], Awaitable[Mapping[str, VolumeStats]]]" = _no_stats
     # How much longer than usual the master may need to take a deleted pod out of its Services on all nodes.
     # The master sets it for large clusters.
     drain_delay_ns: int = 0

@@ -15,13 +15,14 @@ from orchestra_agent.pod_model.lifecycle import checkpoint
 from orchestra_agent.pods.worker_factory import new_worker
 
 if TYPE_CHECKING:
+    from orchestra.pb import core
     from orchestra_agent.pods.worker import PodWorker
 
 
 class PackedPod:
     """The compressed checkpoint (the serialized state) and the last status of a finished pod's worker."""
 
-    __slots__ = ("_checkpoint", "_context", "_report")
+    __slots__ = ("_checkpoint", "_context", "_report", "title")
 
     def __init__(self, worker: PodWorker) -> None:
         # `ports` has each container's port numbers. They are saved because the node may have assigned other
@@ -31,10 +32,18 @@ class PackedPod:
         self._report = worker.pod_report().SerializeToString()
         # The node's settings and services, which all workers share.
         self._context = worker.context
+        # The pod's `namespace/name`.
+        self.title = worker.title
 
     def pod_report(self) -> wire.PodReport:
         """Returns the pod's final status, which the control plane may not have received yet."""
         return wire.PodReport.FromString(self._report)
+
+    def pod_with_status(self) -> core.Pod:
+        """Returns the pod's manifest with its final status."""
+        _, pod, _ = checkpoint.load(zlib.decompress(self._checkpoint).decode(), self._context.backoff)
+        pod.status.CopyFrom(self.pod_report().status)
+        return pod
 
     def unpack(self) -> PodWorker:
         """Rebuilds the pod's worker, which continues as it would after a restart of the node agent."""

@@ -110,6 +110,21 @@ class PodRegistry:
             return self.add(self._packed.pop(uid).unpack())
         return self._workers.get(self._mirrors.get(uid, uid))
 
+    def find(self, namespace: str, name: str) -> PodWorker | None:
+        """Returns the worker of the newest pod with a name, or None if there is none on this node."""
+        title = f"{namespace}/{name}"
+        # `_task_names` has the pods in the order of their arrival.
+        for uid in reversed(self._task_names):
+            if (self._workers.get(uid) or self._packed[uid]).title == title:
+                return self.get(uid)
+        return None
+
+    def pods_with_statuses(self) -> Iterator[core.Pod]:
+        """Yields every pod on this node with its current status, including packed pods."""
+        pods: list[PodWorker | PackedPod] = [*self._workers.values(), *self._packed.values()]
+        for each in pods:
+            yield each.pod_with_status()
+
     def add_mirror(self, uid: str, static_uid: str) -> PodWorker | None:
         """Maps a mirror pod's uid to its static pod. Returns the static pod's worker, if it exists."""
         worker = self._workers.get(static_uid)

@@ -32,6 +32,7 @@ from orchestra.objects.pods.references import config_references
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.node import user_ids
+from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.lifecycle import checkpoint, events, instructions, resize
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import ephemeral_plan, plan_of
@@ -50,6 +51,7 @@ from orchestra_agent.pods.pressure_admission import pressure_failure
 from orchestra_agent.pods.reporting import StatusReporter
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.sandboxes.sandbox import PodSandbox
+from orchestra_agent.pods.start_meter import StartMeter
 from orchestra_agent.pods.timers import Timers
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
@@ -148,6 +150,8 @@ class PodWorker(Actor[Message]):
         # Whether `started` has run before. It runs again if the supervisor restarts the actor after an error.
         self._started = False
         self._opening: asyncio.Task[None] | None = None
+        # Set from the pod's admission until all its containers have started.
+        self._start_meter: StartMeter | None = None
         # Whether the pod was deleted and is being removed. It then gets no more checkpoints or statuses.
         self._finished = False
         self._checkpoints = CheckpointWriter(context.runtime, pod.metadata.uid)
@@ -218,6 +222,10 @@ class PodWorker(Actor[Message]):
         """Builds the report with the current status."""
         return self._status.build(finished=self._finished)
 
+    def pod_with_status(self) -> core.Pod:
+        """Returns a copy of the manifest, with the current status."""
+        return core.Pod(metadata=self._pod.metadata, spec=self._pod.spec, status=self.pod_report().status)
+
     # -- actor ---------------------------------------------------------------------------------------
 
     async def started(self) -> None:
@@ -243,6 +251,7 @@ class PodWorker(Actor[Message]):
         self._started = True
         rejection = await self._admit()
         if rejection is None:
+            self._start_meter = StartMeter(self._pod, self.state)
             self._carry_out(self._machine.begin(now))
         else:
             self._carry_out(self._machine.step(rejection, now))
@@ -281,6 +290,12 @@ class PodWorker(Actor[Message]):
         waiting.add_done_callback(lambda _: self._send_soon(events.TimerFired(events.Timer.DRAIN)))
 
     async def receive(self, message: Message) -> None:
+        with OPERATIONS.pod_worker("update" if isinstance(message, PodChanged) else "sync"):
+            self._handle(message)
+        if self._start_meter is not None and self._start_meter.has_ended_with(message):
+            self._start_meter = None
+
+    def _handle(self, message: Message) -> None:
         if isinstance(message, PodChanged):
             self._update(message.pod)
             # Cancels the pulls that are no longer needed, and schedules restarts for changed images.
@@ -440,10 +455,10 @@ class PodWorker(Actor[Message]):
                 self._spawn(self._close())
             case instructions.SignalContainer():
                 name = self._runner.name(instruction.container, instruction.run)
-                self._spawn(self._ignore_failure(self._context.runtime.signal(name, instruction.number)))
+                self._spawn(self._stop_container(self._context.runtime.signal(name, instruction.number)))
             case instructions.KillContainer():
                 name = self._runner.name(instruction.container, instruction.run)
-                self._spawn(self._ignore_failure(self._context.runtime.kill(name)))
+                self._spawn(self._stop_container(self._context.runtime.kill(name)))
             case instructions.RunHook():
                 self._spawn(self._runner.run_hook(instruction))
             case instructions.StartProbes():
@@ -511,6 +526,10 @@ class PodWorker(Actor[Message]):
         if self._devices is not None:
             await self._devices.release()
         await self.tell(events.SandboxClosed())
+
+    async def _stop_container(self, request: Coroutine[Any, Any, None]) -> None:
+        with OPERATIONS.runtime("stop_container"):
+            await self._ignore_failure(request)
 
     async def _ignore_failure(self, work: Coroutine[Any, Any, None]) -> None:
         """Awaits a request to the runtime, and only logs a failure, because its target may be gone."""

@@ -7,19 +7,12 @@ from orchestra.pb import core
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.mounts import is_persistent, volume_root
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.stats import PLUGINS
 from orchestra_agent.volumes.view_mounts import View
 
-# The kubelet's volume plugin for each field of a volume's source. A hostPath has no folder in the kubelet's,
-# and a CSI driver mounts its volumes there itself.
-_PLUGINS: Final = {
-    "configMap": "kubernetes.io/configmap",
-    "downwardAPI": "kubernetes.io/downward-api",
-    "emptyDir": "kubernetes.io/empty-dir",
-    "local": "kubernetes.io/local-volume",
-    "nfs": "kubernetes.io/nfs",
-    "projected": "kubernetes.io/projected",
-    "secret": "kubernetes.io/secret",
-}
+# The sources whose volumes have a folder in the kubelet's. A hostPath has none, and a CSI driver mounts its
+# volumes there itself.
+_SOURCES: Final = ("configMap", "downwardAPI", "emptyDir", "local", "nfs", "projected", "secret")
 
 
 def views_of(pod: core.Pod, directory: PodDirectory, catalog: VolumeCatalog) -> list[View]:
@@ -34,7 +27,7 @@ def views_of(pod: core.Pod, directory: PodDirectory, catalog: VolumeCatalog) -> 
                 continue
             name = bound.metadata.name
             fields = bound.spec.persistentVolumeSource.ListFields()
-        if plugin := next((_PLUGINS[field.name] for field, _ in fields if field.name in _PLUGINS), ""):
+        if plugin := next((PLUGINS[field.name] for field, _ in fields if field.name in _SOURCES), ""):
             source = volume_root(volume, directory)
             is_on_node = is_persistent(volume) and source.parent != directory.mounts(pod)
             views.append(View(plugin, name, source, is_in_runtime=not is_on_node))

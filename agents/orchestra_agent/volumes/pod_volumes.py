@@ -23,8 +23,10 @@ from typing import TypeAlias
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.references import volume_and_env_references
+from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
 from orchestra_agent.node.kubelet_root import KubeletRoot
+from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.spec.configs import ConfigCache, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.volumes.directory import PodDirectory
@@ -53,6 +55,7 @@ from orchestra_agent.volumes.sources.empty_dir import (
     provide_empty_dir,
 )
 from orchestra_agent.volumes.sources.host_path import provide_host_path
+from orchestra_agent.volumes.stats import plugin_of
 from orchestra_agent.volumes.view_mounts import View
 
 log = get_logger("agent.volumes")
@@ -147,7 +150,9 @@ class PodVolumes:
         self._persistent.acquire(self._node.name)
         try:
             for volume in filter(is_persistent, self.pod.spec.volumes):
-                with _errors_with_volume_name(volume):
+                bound = self._catalog.volume_of(self.pod.metadata.namespace, claim_name(self.pod, volume))
+                timing = OPERATIONS.storage("volume_mount", plugin_of(volume, bound))
+                with _errors_with_volume_name(volume), timing:
                     await asyncio.to_thread(self._persistent.provide, volume, fs_group(self.pod))
         finally:
             # `provide` may have created a file system on a blank device, which is reported as an Event.
@@ -300,13 +305,15 @@ class PodVolumes:
             )
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
-            with _errors_with_volume_name(volume):
+            if not source.HasField("emptyDir") and not has_generated_files(source):
+                continue
+            with _errors_with_volume_name(volume), OPERATIONS.storage("volume_mount", plugin_of(volume)):
                 if source.HasField("emptyDir"):
                     is_sticky = self._follows_kubelet_defaults and source.emptyDir.medium == MEMORY
                     provide_empty_dir(
                         source.emptyDir, self._root(volume), fs_group(self.pod), is_sticky=is_sticky
                     )
-                elif has_generated_files(source):
+                else:
                     if self._follows_kubelet_defaults:
                         self._set_kubelet_mode(volume)
                     self._write(volume)

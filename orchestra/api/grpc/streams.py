@@ -1,4 +1,4 @@
-"""The Streams gRPC service: exec, attach, port-forward and node logs.
+"""The Streams gRPC service: exec, attach, port-forward and the kubelet's pages.
 
 This module authorizes a stream and runs admission control on it. `PodStreams` then connects the caller with
 the node agent (the kubelet). The masters are the control plane servers. Agents are connected only to the
@@ -55,5 +55,5 @@ def _request_in(message: bytes) -> streams.StreamRequest:
     # `what` is a protobuf oneof with one field for each type of stream. The type `use` connects to no pod: a
     # client holds such a stream open to keep Orchestra from scaling a Service's idle workloads to zero.
     if not first.HasField("open") or first.open.WhichOneof("what") is None:
-        raise BadRequest("the first message has to say what to open: exec, attach, port, use or node_log")
+        raise BadRequest("the first message has to say what to open: exec, attach, port, use or kubelet")
     return first.open

@@ -6,6 +6,7 @@ can reject the request.
 
 from collections.abc import Mapping
 from typing import Any, Final
+from urllib.parse import unquote
 
 from orchestra.objects.kinds import BY_PLURAL, POD
 from orchestra.pb import streams_v1_pb2 as streams
@@ -50,16 +51,16 @@ async def review_stream(objects: ObjectStore, request: streams.StreamRequest) ->
 
     - `exec` or `attach`, as in Kubernetes;
     - `port`, to connect to a port of the pod. If `port.node` names a node, it is a port of that node instead;
-    - `node_log`, to read a node's log;
+    - `kubelet`, to read a page of the kubelet's API;
     - `use`, an Orchestra feature: it tells the cluster that a Service is in use, so that the Service's
       workloads are scaled up from zero and keep running.
     """
     if request.HasField("use"):
         # This stream connects to no pod or node.
         return
-    if request.HasField("node_log"):
-        path = f"/logs/{request.node_log.path.decode(errors='replace').lstrip('/')}"
-        node = request.node_log.node
+    if request.HasField("kubelet"):
+        path = unquote(request.kubelet.target.partition("?")[0])
+        node = request.kubelet.node
         await review_connect(objects, "nodes", "proxy", namespace="", name=node, fields={"path": path})
         return
     plural = POD.plural

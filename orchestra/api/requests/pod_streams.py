@@ -9,7 +9,7 @@ Besides exec and attach, a StreamRequest can ask for:
 
 - `port`: a connection to a pod's port, or with `port.node` to a port of that node. `port.for_master` marks a
   tunnel that a master opens for itself, to call a webhook or an aggregated API server.
-- `node_log`: the contents of a node's log folder.
+- `kubelet`: a page of the kubelet's API, which the node's agent renders.
 - `use`: a stream without data that keeps a Service from counting as idle while it is open. (Orchestra can
   scale an idle Service's workload to zero.) The leader serves it without an agent.
 
@@ -125,15 +125,15 @@ class PodStreams:
         for_master = request.port.for_master
         keeping_awake: AbstractContextManager[None] = nullcontext()
         try:
-            if request.HasField("node_log"):
+            if request.HasField("kubelet"):
                 # The field has the form [SCHEME:]NAME[:PORT].
-                node = parse_target(request.node_log.node).name
+                node = parse_target(request.kubelet.node).name
                 uid = ""
-                description = f'logs of node "{node}"'
+                description = f'page of node "{node}"'
                 await _wait_for_agent(hub, node)
                 session = session_of_node(hub, node)
-                if not session.serves_node_logs:
-                    raise BadRequest(f'the agent of node "{node}" is too old to serve its logs: upgrade it')
+                if not session.serves_kubelet_api:
+                    raise BadRequest(f'the agent of node "{node}" is too old to serve this page: upgrade it')
             elif node:
                 uid = ""
                 description = f'port {_validated_port(request)} of node "{node}"'
@@ -188,8 +188,8 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
             name=port.proxy.name,
             subresource="proxy",
         )
-    if request.HasField("node_log"):
-        return Attributes("get", resource="nodes", name=request.node_log.node, subresource="proxy")
+    if request.HasField("kubelet"):
+        return Attributes("get", resource="nodes", name=request.kubelet.node, subresource="proxy")
     if port.node:
         return Attributes("create", resource="nodes", name=port.node, subresource="proxy")
     subresource = _SUBRESOURCES[str(request.WhichOneof("what"))]

@@ -21,11 +21,11 @@ from orchestra.api.requests.insight import Insight
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import WRITE_TIMEOUT_SECONDS, RestCall
 from orchestra.api.rest.pods.websockets import is_websocket
-from orchestra.api.rest.request_info import Query
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import failure_status
 from orchestra.api.rest.watching import Send, over_websocket
 from orchestra.base.errors import ApiError, BadRequest
+from orchestra.objects.query_parameters import Query
 from orchestra.pb import insight_v1_pb2 as pb
 
 M = TypeVar("M", bound=Message)

@@ -148,7 +148,8 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         capacity=_quantities("--capacity", options.capacity),
         reserved=_quantities("--reserved", options.reserved),
         metrics_listen=options.metrics_listen,
-        health_port=_health_port(options.health_port),
+        health_port=_port("--health-port", options.health_port),
+        kubelet_port=_port("--kubelet-port", options.kubelet_port),
         eviction=_thresholds(options.eviction_hard),
         labels=_parse_pairs("--labels", options.labels),
         runtime=options.runtime,
@@ -313,9 +314,9 @@ def _port_range(text: str) -> tuple[int, int]:
     return first, last
 
 
-def _health_port(port: int) -> int:
+def _port(flag: str, port: int) -> int:
     if not 0 <= port < 1 << 16:
-        raise UsageError(f"--health-port takes a port from 1 to 65535, or 0 for none, got {port}")
+        raise UsageError(f"{flag} takes a port from 1 to 65535, or 0 for none, got {port}")
     return port
 
 
@@ -458,7 +459,15 @@ FLAGS = (
         "kube-proxy's status port 10249, which the agent otherwise serves.",
         type="int",
         default=10256,
-        check=_health_port,
+        check=lambda port: _port("--health-port", port),
+    ),
+    Flag(
+        "kubelet-port",
+        "The port of the kubelet's API, at which Prometheus and metrics-server scrape the node. 0 closes it. "
+        "If it is taken, the agent uses a free port from 10270 to 10299.",
+        type="int",
+        default=10250,
+        check=lambda port: _port("--kubelet-port", port),
     ),
     Flag(
         "shutdown-grace-period",

@@ -62,7 +62,7 @@ class AgentSession:
         # The message FollowLoads, which asks for the resource usage of pods of HorizontalPodAutoscalers.
         self.follows_loads = register.follows_loads
         # Requests for the node's own log files.
-        self.serves_node_logs = register.serves_node_logs
+        self.serves_kubelet_api = register.serves_kubelet_api
         # The message NodeResources, which lists the Node's extended resources, and the directories whose free
         # disk space the agent should report. Only agents that support it set `disk_free_bytes`.
         self.follows_resources = register.HasField("disk_free_bytes")

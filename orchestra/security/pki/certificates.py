@@ -5,8 +5,9 @@ Public keys given as bytes are compressed P-256 points. A `signer` is the privat
 
 The certificates are valid from 1970 to 9999, so that neither a wrong clock nor a long shutdown locks a
 machine out. Access ends by revocation instead: the cluster stores each client's public key in a record called
-a "credential", and masters reject a client whose credential was revoked. Only a certificate that is issued
-for a CertificateSigningRequest has a shorter validity, as in Kubernetes.
+a "credential", and masters reject a client whose credential was revoked. Two kinds of certificates have a
+shorter validity: those for a CertificateSigningRequest, as in Kubernetes, and the nodes' serving
+certificates.
 """
 
 import hashlib
@@ -32,6 +33,7 @@ _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 # "No expiration". Source: RFC 5280 §4.1.2.5.
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 _COMMON_NAME_BYTES_MAX: Final = 64
+_MASTER_USAGES: Final = frozenset((ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH))
 _HOST_NAME: Final = lazy_pattern(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
@@ -42,7 +44,8 @@ class CertificateSubject(NamedTuple):
     name: str
     # The certificate's public key, as `lookup_key` returns it.
     public_key: bytes
-    # Whether the certificate is valid for a TLS server. The cluster's CA issues those only to masters.
+    # Whether the certificate is valid both for a TLS server and for a TLS client. The cluster's CA issues
+    # those only to masters. A node's serving certificate is valid only for a server.
     is_server: bool
 
 
@@ -92,6 +95,21 @@ def issue_certificate(name: str, public_key: bytes, signer: bytes, hosts: Iterab
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     return _sign(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
+
+
+def issue_serving(
+    name: str, public_key: bytes, signer: bytes, hosts: Iterable[str], end_seconds: int
+) -> bytes:
+    """Issues a node's certificate for the kubelet's API, which expires at the Unix time `end_seconds`.
+
+    TLS refuses it as a client certificate, so it gives no access to the masters.
+    """
+    end = datetime.fromtimestamp(end_seconds, UTC)
+    builder = base_certificate(_x509_name(name), load_public_key(public_key), is_authority=False, end=end)
+    if names := list(filter(None, map(alternative_name, hosts))):
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+    return _sign(builder.add_extension(usage, critical=False), signer)
 
 
 def self_signed(name: str, key: bytes, host: str) -> bytes:
@@ -146,7 +164,7 @@ def subject_of(der: bytes) -> CertificateSubject:
         key = certificate.public_key()
         names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         is_server = any(
-            isinstance(each.value, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.SERVER_AUTH in each.value
+            isinstance(each.value, x509.ExtendedKeyUsage) and _MASTER_USAGES.issubset(each.value)
             for each in certificate.extensions
         )
     except (

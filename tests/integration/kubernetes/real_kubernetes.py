@@ -10,7 +10,7 @@ import json
 import os
 import secrets
 import subprocess
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -41,7 +41,8 @@ for each in /run /var/log; do mount -t tmpfs tmpfs $each; done
 # Its volumes are on the same file system as those of Orchestra's node.
 mkdir lib; mount --bind lib /var/lib
 # The kubelet sets these for the whole kernel, so it gets copies.
-for each in vm/{{overcommit_memory,panic_on_oom}} kernel/{{panic,panic_on_oops,keys/root_max{{keys,bytes}}}}; do
+for each in vm/{{overcommit_memory,panic_on_oom}} kernel/{{panic,panic_on_oops,keys/root_max{{keys,bytes}}}};
+do
   cat /proc/sys/$each >/run/${{each##*/}}; mount --bind /run/${{each##*/}} /proc/sys/$each
 done
 mount --make-rshared /
@@ -180,12 +181,17 @@ class Programs(contextlib.ExitStack):
 
 
 @contextlib.asynccontextmanager
-async def real_kubernetes(folder: Path, registry: str) -> AsyncIterator[Kubectl]:
-    """Yields the shell of the user `admin` once the node is ready. `registry` stands in for docker.io."""
+async def real_kubernetes(
+    folder: Path, registry: str, kubelet_settings: Mapping[str, object] | None = None
+) -> AsyncIterator[Kubectl]:
+    """Yields the shell of the user `admin` once the node is ready. `registry` stands in for docker.io.
+
+    `kubelet_settings` replace fields of the kubelet's configuration.
+    """
     (folder / "networks").mkdir(parents=True)
     for name, text in {
         "containerd.toml": _CONTAINERD.format(pause=PAUSE, folder=folder, registry=registry),
-        "kubelet.json": json.dumps(_KUBELET),
+        "kubelet.json": json.dumps({**_KUBELET, **(kubelet_settings or {})}),
         "networks/pods.conflist": json.dumps(_NETWORK),
     }.items():
         (folder / name).write_text(text)
@@ -213,7 +219,8 @@ async def real_kubernetes(folder: Path, registry: str) -> AsyncIterator[Kubectl]
         enter = "".join(f"echo $$ >{each}/cgroup.procs; " for each in cgroups)
         apart = ("--mount", "--uts", "--ipc", "--cgroup", "--pid", "--mount-proc", "--kill-child")
         start("node", "sh", "-ec", f'{enter} exec "$@"', "sh", "unshare", *apart, "bash", "-euc", _BOOT)
-        # It builds this document at the first request, which a busy machine does not answer in kubectl's time.
+        # It builds this document at the first request, which a busy machine does not answer in kubectl's
+        # time.
         await until_good("explain configmap --output plaintext-openapiv2")
         await until_good(f"wait --for condition=Ready node/{NODE}")
         await until_good("get serviceaccount/default configmap/kube-root-ca.crt")

@@ -81,6 +81,8 @@ class NodeIdentity:
         self._joining: asyncio.Task[str] | None = None
         self._backoff = Backoff(*_JOIN_BACKOFF_MS)
         self._last_join_failed = False
+        # How often a renewed certificate could not be stored.
+        self.renewal_failures = 0
         self._saving = asyncio.Lock()
         # By master address: why that master rejected the join string.
         self._refusals: dict[str, str] = {}
@@ -163,6 +165,13 @@ class NodeIdentity:
                 # A newer connection to the same master may have taken its place.
                 if master in self._channels and self._channels[master][0] is channel:
                     del self._channels[master]
+
+    def secure_channel(self, session: MasterSession) -> Channel:
+        """Returns the TLS connection of the session, for further calls as this node. Raises: CallError."""
+        channel, has_tls = self._channels.get(session.registration.master, (None, False))
+        if channel is None or not has_tls:
+            raise CallError(Code.UNAVAILABLE, "no master is connected", sent=False)
+        return channel
 
     @property
     def _has_new_token(self) -> bool:
@@ -279,6 +288,8 @@ class NodeIdentity:
                         write_log = log.debug if isinstance(error, CallError) else log.warning
                         write_log("cannot renew the node's certificate", why=error)
                         pause_s = backoff.next_ms() / 1000
+                        # A CallError only means that the connection has ended, as at each change of leader.
+                        self.renewal_failures += 0 if isinstance(error, CallError) else 1
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await registration.wait_for_change(seen)

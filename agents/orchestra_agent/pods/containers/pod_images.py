@@ -37,6 +37,7 @@ from orchestra_agent.images.contract import (
     has_registry_host,
     is_pushed_folder,
 )
+from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.pod_model.lifecycle.plans import container_of
@@ -171,6 +172,9 @@ class PodImages:
             finally:
                 if report.timer is not None:
                     report.timer.cancel()
+                if report.began:
+                    OPERATIONS.runtime_seconds["pull_image"].observe(time.monotonic() - report.began)
+                    OPERATIONS.runtime_errors["pull_image"] += 0 if volume in fetched else 1
             if self._context.why_no_images and not is_pushed_folder(fetched[volume]):
                 # This ordinary image is left in the store from a time when the node could use it.
                 images.release(holder)

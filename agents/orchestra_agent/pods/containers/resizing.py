@@ -22,6 +22,7 @@ from typing import Any
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.resources import pod_amounts
 from orchestra.pb import core
+from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.lifecycle import events, resize
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState
@@ -219,7 +220,8 @@ class PodResizer:
         )
         subject = "pod" if container_state is None else f'container "{container_state.plan.name}"'
         try:
-            await runtime.set_limits(cgroup, limits)
+            with OPERATIONS.runtime("update_container"):
+                await runtime.set_limits(cgroup, limits)
         except RuntimeLost:
             raise
         except RuntimeFailure as error:

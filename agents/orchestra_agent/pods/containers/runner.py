@@ -35,6 +35,7 @@ from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.node.limit_support import not_enforced, why_not_enforced
+from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.plugins.contract import DeviceFailure
 from orchestra_agent.pod_model.lifecycle import events, instructions
@@ -56,7 +57,7 @@ from orchestra_agent.pods.containers.resizing import PodResizer
 from orchestra_agent.pods.containers.termination_message import with_termination_message
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.probing.handlers import HandlerRunner
-from orchestra_agent.pods.probing.probes import Prober
+from orchestra_agent.pods.probing.probes import ProbeCounts, Prober
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.pods.start_errors import explain_start_error
 from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, RuntimeLost
@@ -105,6 +106,8 @@ class ContainerRunner:
         # The probes and the running hook of each container, by the container's name.
         self._probers: dict[str, Prober] = {}
         self._hooks: dict[str, asyncio.Task[str]] = {}
+        # The results of each container's probes in all its runs, by the container's name.
+        self.probe_counts: dict[str, ProbeCounts] = {}
 
     def name(self, container: str, run: int) -> str:
         """Returns the name under which the container runtime knows a run."""
@@ -126,7 +129,8 @@ class ContainerRunner:
             self._record(
                 instruction.container, "Normal", "Created", f"Created container: {instruction.container}"
             )
-            running = await self._context.runtime.start(spec)
+            with OPERATIONS.runtime("start_container"):
+                running = await self._context.runtime.start(spec)
         except ImageFailure as error:
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, error.reason, str(error))
@@ -398,6 +402,7 @@ class ContainerRunner:
             prober = Prober(
                 self.manifest_of(instruction.container), instruction.run, handlers, self._send, was_paused
             )
+            prober.counts = self.probe_counts.setdefault(instruction.container, prober.counts)
             self._probers[instruction.container] = prober
         # `age_ns` is the time since the run began, which counts towards initialDelaySeconds. `only_readiness`
         # is set while a deleted pod's container is stopping, and ends the other probes.

@@ -10,6 +10,7 @@ numbered from 1, and a container's `state.run` is the number of its latest run.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -85,6 +86,8 @@ class EvictionManager:
         self._pod_filled_disk = False
         # When the pods' disk usage is measured next.
         self._next_disk_check_ns = 0
+        # The number of evicted pods, by the eviction signal.
+        self.counts: Counter[str] = Counter()
 
     def current(self) -> set[str]:
         """Returns the types of the pressure conditions that are true now."""
@@ -200,7 +203,7 @@ class EvictionManager:
             return
         if _has_disk_shortage([shortage]):
             self._pod_filled_disk |= chosen.used >= shortage.threshold
-        await self._evict(workers[chosen.uid], pressure.message(shortage, chosen))
+        await self._evict(workers[chosen.uid], pressure.message(shortage, chosen), shortage.signal.value)
 
     def _candidate_by_usage(
         self, worker: PodWorker, used: dict[str, int], signal: EvictionSignal
@@ -232,8 +235,9 @@ class EvictionManager:
         used = usage.size if signal is EvictionSignal.DISK else usage.files
         return Candidate(worker.uid, worker.pod.spec.priority, used, requested)
 
-    async def _evict(self, worker: PodWorker, why: str) -> None:
+    async def _evict(self, worker: PodWorker, why: str, signal: str) -> None:
         """Sends the pod's worker the message to fail the pod, without a grace period."""
+        self.counts[signal] += 1
         # `title` is the pod's "namespace/name".
         log.warning("evicting a pod", pod=worker.title, why=why)
         await self._registry.tell(worker, events.PodFailed(events.EVICTED, why, grace_ns=0))
@@ -248,7 +252,7 @@ class EvictionManager:
         for worker in workers:
             why = await asyncio.to_thread(_exceeded_limit, worker)
             if why is not None:
-                await self._evict(worker, why)
+                await self._evict(worker, why, "ephemeralpodfs.limit")
         took_ns = clock.monotonic_ns() - began_ns
         every_ns = int(
             min(_DISK_CHECK_INTERVAL_S, self._context.settings.pressure_interval_seconds) * NS_PER_SECOND

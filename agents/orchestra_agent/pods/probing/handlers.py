@@ -21,6 +21,7 @@ from orchestra.base.records import dataclass
 from orchestra.objects import intstr
 from orchestra.pb import core, meta
 from orchestra_agent.network.kernel import netns
+from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.probing.http_get import (
     HttpFailure,
@@ -145,7 +146,8 @@ class HandlerRunner:
     async def _execute(self, command: Sequence[str], timeout_s: float) -> ExecResult:
         try:
             # The runtime gets a slightly shorter timeout, so that it kills the command before ours expires.
-            return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98)
+            with OPERATIONS.runtime("exec_sync"):
+                return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98)
         except RuntimeFailure as error:
             # The runtime could not start the command, as when the program does not exist.
             raise OrchestraError(explain_start_error(error, command)) from None

@@ -15,12 +15,15 @@ check could pass too soon: PostgreSQL's image, for example, runs a temporary ser
 
 import asyncio
 import math
+from collections import Counter
 from collections.abc import Awaitable, Callable
 
 from orchestra.aio.mailbox import MailboxClosed
+from orchestra.base.histogram import Histograms
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import core
+from orchestra_agent.node.operations import DEFAULT_BOUNDS
 from orchestra_agent.pod_model.lifecycle.events import HealthCheckResult, ProbeResult
 from orchestra_agent.pod_model.lifecycle.health import HealthCheck
 from orchestra_agent.pod_model.lifecycle.plans import ProbeType
@@ -41,6 +44,25 @@ _TIMEOUT_DEFAULT_S = 1
 _PERIOD_DEFAULT_S = 10
 # This much of a health check's output goes into an Event and into the pod's status.
 _HEALTH_OUTPUT_CHARACTERS_MAX = 1024
+
+
+class ProbeCounts:
+    """The outcomes of one container's probes, for /metrics/probes."""
+
+    def __init__(self) -> None:
+        # By the probe's type, such as "Liveness", and "successful", "failed" or "unknown".
+        self.results: Counter[tuple[str, str]] = Counter()
+        # By the type. As with the kubelet, failed probes are not timed.
+        self.seconds = Histograms[str](DEFAULT_BOUNDS)
+
+    def add(self, probe_type: ProbeType, outcome: ProbeOutcome, seconds: float) -> None:
+        """Counts one probe."""
+        name = probe_type.value.capitalize()
+        if outcome.passed or outcome.errored:
+            self.results[name, "successful" if outcome.passed else "unknown"] += 1
+            self.seconds[name].observe(seconds)
+        else:
+            self.results[name, "failed"] += 1
 
 
 class Prober:
@@ -69,6 +91,7 @@ class Prober:
         self.handlers = handlers
         self._send = send
         self._was_paused = was_paused
+        self.counts = ProbeCounts()
         self._tasks: dict[ProbeType, asyncio.Task[None]] = {}
         self._health_task: asyncio.Task[None] | None = None
 
@@ -140,6 +163,7 @@ class Prober:
                 loop.time() - last_reported_at >= period_s * 0.9 and not self._was_paused(began)
             ):
                 last_reported_at = loop.time()
+                self.counts.add(probe_type, outcome, loop.time() - began)
                 result = ProbeResult(
                     self._container.name,
                     self.run,

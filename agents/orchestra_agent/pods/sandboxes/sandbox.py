@@ -27,6 +27,7 @@ from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
 from orchestra_agent.node import user_ids as ids
+from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.spec.etc_files import ClusterDns, pod_files
 from orchestra_agent.pod_model.spec.resources import limits_of_pod
@@ -85,7 +86,9 @@ class PodSandbox:
         network namespace to the pod network.
         """
         try:
-            if await self._open(network):
+            with OPERATIONS.pod_worker("create"):
+                is_open = await self._open(network)
+            if is_open:
                 await self._send(events.SandboxOpened())
         except (RuntimeLost, MailboxClosed):
             raise
@@ -100,7 +103,8 @@ class PodSandbox:
     async def close(self) -> None:
         """Closes the sandbox; a failure is logged. Raises: RuntimeLost."""
         try:
-            await self._context.runtime.close_sandbox(self.pod.metadata.uid)
+            with OPERATIONS.runtime("stop_podsandbox"):
+                await self._context.runtime.close_sandbox(self.pod.metadata.uid)
         except RuntimeLost:
             raise
         except RuntimeFailure as error:
@@ -150,7 +154,8 @@ class PodSandbox:
             spec = replace(spec, huge_page_volumes=huge_page_volumes)
         if has_user_namespace(self.pod.spec):
             spec = _with_user_namespace(spec, record_file=self._directory.user_ids)
-        await runtime.open_sandbox(spec)
+        with OPERATIONS.runtime("run_podsandbox"):
+            await runtime.open_sandbox(spec)
         if network.is_in_machine_network:
             # If the pod cannot reach cluster IPs, this writes the names of Services into its /etc/hosts, as a
             # substitute for DNS.

@@ -1,9 +1,9 @@
-"""Reads the cumulative counters of the node, its pods and their containers, when a master requests them.
+"""Reads the cumulative counters of the node, its pods and their containers, when somebody requests them.
 
-This runs in the node agent, Orchestra's kubelet, where `metering.py` calls `read_counters`. The masters (the
-control plane servers) turn the result into the kubelet's monitoring endpoints, such as /stats/summary and
-/metrics/cadvisor. Each `Counters` message describes the node, a pod, a container or a network interface;
-metrics_v1.proto defines the keys of its values. A value that the kernel does not provide is left out.
+This runs in the node agent, Orchestra's kubelet, where `metering.py` calls `CounterReader`.
+`orchestra/kubelet/usage_pages.py` turns the result into the kubelet's monitoring endpoints, such as
+/stats/summary and /metrics/cadvisor. Each `Counters` message describes the node, a pod, a container, a
+network interface, a block device or a volume. A value that the kernel does not provide is left out.
 
 A *worker* is the object that runs one pod on this node. `WorkerContext` has what all workers share, such as
 the container runtime. `read` returns the text of a file, or "" if the file cannot be read.
@@ -14,10 +14,10 @@ Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}, and proc(5
 import asyncio
 import contextlib
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb.metrics_v1_pb2 import SUMMARY, TOTALS, Counters, Detail
@@ -26,10 +26,15 @@ from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.runtime.contract import ResourceUsage, RuntimeFailure
+from orchestra_agent.runtime.contract import ResourceLimits, ResourceUsage, RuntimeFailure
 from orchestra_agent.runtime.spawner.control_groups.cgroupfs import read, read_number
+from orchestra_agent.server.monitoring.slow_readings import SlowReadings
+from orchestra_agent.server.monitoring.volume_usage import VolumeMeter
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.files.disk_use import disk_use
+from orchestra_agent.volumes.files.disk_use import DiskUse, disk_use
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
 
 _TICK_NS: Final = NS_PER_SECOND // os.sysconf("SC_CLK_TCK")
 # The fields of cpu.stat that are the same in cgroup v1 and v2.
@@ -47,10 +52,13 @@ _CGROUP_V2_FIELDS: Final = {
     "memory.stat": {
         "anon": ("rss_bytes", 1),
         "file": ("cache_bytes", 1),
+        "file_mapped": ("mapped_bytes", 1),
         "pgfault": ("page_faults", 1),
         "pgmajfault": ("major_page_faults", 1),
     },
-    "memory.events": {"oom_kill": ("oom_kills", 1)},
+    "memory.events": {"oom_kill": ("oom_kills", 1), "max": ("limit_hits", 1)},
+    "memory.peak": {"": ("peak_bytes", 1)},
+    "memory.swap.current": {"": ("swap_bytes", 1)},
 }
 _CGROUP_V1_FIELDS: Final = {
     "cpuacct.stat": {"user": ("user_ns", _TICK_NS), "system": ("system_ns", _TICK_NS)},
@@ -59,11 +67,19 @@ _CGROUP_V1_FIELDS: Final = {
     "memory.stat": {
         "total_rss": ("rss_bytes", 1),
         "total_cache": ("cache_bytes", 1),
+        "total_mapped_file": ("mapped_bytes", 1),
+        "total_swap": ("swap_bytes", 1),
         "total_pgfault": ("page_faults", 1),
         "total_pgmajfault": ("major_page_faults", 1),
     },
     "memory.oom_control": {"oom_kill": ("oom_kills", 1)},
+    "memory.failcnt": {"": ("limit_hits", 1)},
+    "memory.max_usage_in_bytes": {"": ("peak_bytes", 1)},
 }
+# The keys in `Counters.values` for the fields of io.stat, which only cgroup v2 has.
+_IO_FIELDS: Final = {"rbytes": "read_bytes", "wbytes": "written_bytes", "rios": "reads", "wios": "writes"}
+# The period of a CPU limit, in microseconds.
+_CPU_PERIOD_US: Final = 100_000
 # The same for files about the whole machine.
 _NODE_FIELDS: Final = {
     "/proc/meminfo": {"MemFree:": ("free_bytes", 1024), "AnonPages:": ("rss_bytes", 1024)},
@@ -79,76 +95,131 @@ _NET_DEV_COLUMNS: Final = {
 NET_DEV_PATH: Final = "/proc/thread-self/net/dev"
 
 
-async def read_counters(
-    context: WorkerContext, pods: PodRegistry, detail: Detail.ValueType
-) -> list[Counters]:
-    """Returns the counters, with those of the node first. Raises: RuntimeFailure.
+class CounterReader:
+    """Reads the counters of one node, and caches the disk usage of its pods."""
 
-    `detail` is one of three levels. TOTALS gives the node's counters, and the CPU time, memory and number of
-    processes of each pod and container. COUNTERS adds the cgroups' statistics, disk usage and network
-    interfaces. SUMMARY also adds the pods' ephemeral storage, and the `systemContainers` of /stats/summary:
-    kubelet, runtime and pods.
-    """
-    is_brief = detail == TOTALS
-    # The usage of each running container by the runtime's name for it, and of each pod by its uid.
-    usage = await context.runtime.stats()
-    found = [Counters(values=_node_counters(context.settings.data_dir))]
-    # The input of `_add_details`: a message to fill in, its cgroup's name, and the folders to measure. The
-    # disk usage of the folder under "logs", for example, becomes the values "logs_bytes" and "logs_inodes".
-    details: list[tuple[Counters, str, Mapping[str, Path]]] = []
-    # The counters and the directory of each running pod.
-    directories: list[tuple[Counters, PodDirectory]] = []
-    for worker in list(pods):
-        uid = worker.uid
-        container_usages = []
-        # The pod with the requests and limits that this node has granted. They differ from those in the API
-        # while an in-place resize is pending.
-        allocated = worker.resizer.allocated()
-        for state in worker.state.containers:
-            # `state.plan` has the container's settings from the manifest.
-            name = state.plan.name
-            # 1 for the container's first start, and one more for each restart.
-            run = state.run
-            # The container runtime's name for this run of the container.
-            runtime_name = worker.runner.name(name, run)
-            if (used := usage.get(runtime_name)) is not None:
-                container_usages.append(used)
-                found.append(Counters(uid=uid, container=name, values=_totals(used)))
-                found[-1].values["started_ns"] = state.started_ns
-                _add_available(found[-1], container_limits(allocated, container_of(allocated, name)).memory)
-                folders = {
-                    # The writable layer, with the files that the container has written outside of volumes.
-                    "rootfs": worker.directory.written_files(name, run),
-                    "logs": worker.directory.log(name, run).parent,
-                }
-                details.append((found[-1], f"{uid}/{name}.{run}", folders))
-        if not container_usages:
-            continue
-        # The runtime reports a whole pod's usage only if the node has cgroups. Otherwise sum its containers.
-        pod_totals = _totals(usage[uid]) if uid in usage else _totals(*container_usages)
-        found.append(Counters(uid=uid, values=pod_totals))
-        found[-1].namespace = allocated.metadata.namespace
-        found[-1].name = allocated.metadata.name
-        # `pids` is the limit on processes, which is irrelevant here.
-        memory_limit = limits_of_pod(allocated, pids=0).memory
-        _add_available(found[-1], memory_limit)
-        details.append((found[-1], uid, {}))
-        directories.append((found[-1], worker.directory))
-        if worker.network.has_own_namespace and not is_brief:
-            # The pod may have ended meanwhile.
-            with contextlib.suppress(RuntimeFailure, OSError):
-                found += interface_counters(
-                    uid, await worker.network.call_in_namespace(partial(read, NET_DEV_PATH))
-                )
-    if detail == SUMMARY:
-        found += await _system_containers(context, found[0])
-        await asyncio.to_thread(_add_ephemeral_storage, directories)
-    if not is_brief:
+    def __init__(self, context: WorkerContext, pods: PodRegistry, volumes: VolumeMeter) -> None:
+        self._context = context
+        self._pods = pods
+        self._volumes = volumes
+        self._disk_use = SlowReadings[DiskUse]()
+
+    async def read(self, detail: Detail.ValueType, *, with_disks: bool) -> list[Counters]:
+        """Returns the counters, with those of the node first. Raises: RuntimeFailure.
+
+        `detail` is one of three levels. TOTALS gives the node's counters, and the CPU time, memory and number
+        of processes of each pod and container. COUNTERS adds the cgroups' statistics, disk usage and network
+        interfaces. SUMMARY also adds the pods' ephemeral storage and volumes, and the `systemContainers` of
+        /stats/summary: kubelet, runtime and pods. Without `with_disks`, no folder or volume is measured.
+        """
+        context = self._context
+        # The usage of each running container by the runtime's name for it, and of each pod by its uid.
+        usage = await context.runtime.stats()
+        node = Counters(values=_node_counters(context.settings.data_dir))
+        workers = self._pods.active_workers()
+        cgroups = [each for worker in workers for each in _pod_cgroups(worker, usage)]
+        found = [node, *(each.counters for each in cgroups)]
+        if detail == TOTALS:
+            return found
+        pods = [each for each in cgroups if not each.counters.container]
+        for pod in pods:
+            network = pod.worker.network
+            if network.has_own_namespace:
+                # The pod may have ended meanwhile.
+                with contextlib.suppress(RuntimeFailure, OSError):
+                    table = await network.call_in_namespace(partial(read, NET_DEV_PATH))
+                    found += interface_counters(pod.worker.uid, table)
         found += interface_counters(uid="", text=read(NET_DEV_PATH))
-        await asyncio.to_thread(_add_details, details, await context.runtime.cgroup_folders())
-    if detail == SUMMARY:
-        found.append(_all_pods([counters for counters, _ in directories], found[0]))
-    return found
+        found += await asyncio.to_thread(_add_details, cgroups, await context.runtime.cgroup_folders())
+        is_summary = detail == SUMMARY
+        if is_summary:
+            found += await _system_containers(context, node)
+            found.append(_all_pods([each.counters for each in pods], node))
+        if with_disks:
+            volumes, _ = await asyncio.gather(
+                self._volumes.of_pods(workers if is_summary else (), only_claims=False),
+                self._add_disk_use([each for each in cgroups if is_summary or each.counters.container]),
+            )
+            for each in volumes:
+                values = {f"volume_{key}": n for key, n in each.stats._asdict().items() if n is not None}
+                found.append(
+                    Counters(uid=each.pod.metadata.uid, volume=each.name, claim=each.claim, values=values)
+                )
+        return found
+
+    async def _add_disk_use(self, cgroups: "list[_Cgroup]") -> None:
+        jobs: dict[Hashable, Callable[[], DiskUse]] = {
+            (each.name, folder): job for each in cgroups for folder, job in each.folders.items()
+        }
+        measured = await self._disk_use.read(jobs)
+        for each in cgroups:
+            for folder in each.folders:
+                used = measured.get((each.name, folder))
+                if used is not None:
+                    each.counters.values[f"{folder}_bytes"] = used.size
+                    each.counters.values[f"{folder}_inodes"] = used.files
+
+
+class _Cgroup(NamedTuple):
+    """A running container or pod that is being measured."""
+
+    worker: "PodWorker"
+    counters: Counters
+    # The path of its cgroup, below the cgroup of all pods.
+    name: str
+    # The functions that measure its folders. The result of the one under "logs", for example, becomes the
+    # values "logs_bytes" and "logs_inodes".
+    folders: Mapping[str, Callable[[], DiskUse]]
+
+
+def _pod_cgroups(worker: "PodWorker", usage: Mapping[str, ResourceUsage]) -> Iterator[_Cgroup]:
+    """Yields the totals of a pod's running containers and, if it has any, those of the pod."""
+    uid = worker.uid
+    container_usages = []
+    # The pod with the requests and limits that this node has granted. They differ from those in the API
+    # while an in-place resize is pending.
+    allocated = worker.resizer.allocated()
+    for state in worker.state.containers:
+        # `state.plan` has the container's settings from the manifest.
+        name = state.plan.name
+        # 1 for the container's first start, and one more for each restart.
+        run = state.run
+        # `runner.name` is the container runtime's name for this run of the container.
+        used = usage.get(worker.runner.name(name, run))
+        if used is None:
+            continue
+        container_usages.append(used)
+        counters = Counters(uid=uid, container=name, values=_totals(used))
+        counters.values["started_ns"] = state.started_ns
+        _add_limits(counters, container_limits(allocated, container_of(allocated, name)))
+        folders = {
+            # The writable layer, with the files that the container has written outside of volumes.
+            "rootfs": partial(_written_files_use, worker.directory, name, run),
+            "logs": partial(_log_use, worker.directory, name),
+        }
+        yield _Cgroup(worker, counters, f"{uid}/{name}.{run}", folders)
+    if container_usages:
+        # The runtime reports a whole pod's usage only if the node has cgroups. Otherwise sum its containers.
+        totals = _totals(usage[uid]) if uid in usage else _totals(*container_usages)
+        metadata = allocated.metadata
+        counters = Counters(uid=uid, namespace=metadata.namespace, name=metadata.name, values=totals)
+        # `pids` is the limit on processes, which is irrelevant here.
+        _add_limits(counters, limits_of_pod(allocated, pids=0))
+        yield _Cgroup(worker, counters, uid, {"ephemeral": worker.directory.disk_use})
+
+
+def _written_files_use(directory: PodDirectory, container: str, run: int) -> DiskUse:
+    return _folder_use(directory.written_files(container, run))
+
+
+def _log_use(directory: PodDirectory, container: str) -> DiskUse:
+    return _folder_use(directory.logs / container)
+
+
+def _folder_use(folder: Path) -> DiskUse:
+    """Measures a folder. Raises: OSError if it is missing, as a container without an image has no layer."""
+    folder.stat()
+    return disk_use(folder)
 
 
 async def _system_containers(context: WorkerContext, node: Counters) -> list[Counters]:
@@ -183,14 +254,16 @@ def _all_pods(pods: list[Counters], node: Counters) -> Counters:
     return Counters(container="pods", values={**values, "started_ns": node.values["started_ns"]})
 
 
-def _add_available(counters: Counters, memory_limit: int) -> None:
-    if memory_limit:
-        counters.values["available_bytes"] = max(0, memory_limit - counters.values["working_set_bytes"])
-
-
-def _add_ephemeral_storage(directories: list[tuple[Counters, PodDirectory]]) -> None:
-    for counters, directory in directories:
-        counters.values["ephemeral_bytes"], counters.values["ephemeral_inodes"] = directory.disk_use()
+def _add_limits(counters: Counters, limits: ResourceLimits) -> None:
+    values = counters.values
+    values["limit_bytes"] = limits.memory
+    if limits.memory:
+        values["available_bytes"] = max(0, limits.memory - values["working_set_bytes"])
+    # cAdvisor reports a CPU request as cgroup v1's shares, of which a core has 1024 and the minimum is 2.
+    values["cpu_shares"] = max(2, limits.cpu_request * 1024 // 1000)
+    values["cpu_period_us"] = _CPU_PERIOD_US
+    if limits.cpu_limit:
+        values["cpu_quota_us"] = limits.cpu_limit * _CPU_PERIOD_US // 1000
 
 
 def interface_counters(uid: str, text: str) -> Iterator[Counters]:
@@ -255,20 +328,20 @@ def _node_counters(data_dir: Path) -> dict[str, int]:
     return values
 
 
-def _add_details(
-    details: list[tuple[Counters, str, Mapping[str, Path]]], cgroup_folders: Mapping[str, str]
-) -> None:
-    """Adds the cgroups' statistics and the folders' disk usage to the counters. It blocks.
+def _add_details(cgroups: list[_Cgroup], cgroup_folders: Mapping[str, str]) -> list[Counters]:
+    """Adds the cgroups' statistics to their counters, and returns the counters of block devices. It blocks.
 
     `cgroup_folders` has the directory of the cgroup that contains all pods' cgroups. With cgroup v1 there is
     one for each controller, such as "memory". With v2 there is only one, under the key "".
     """
-    for counters, cgroup_name, folders in details:
+    devices: list[Counters] = []
+    for cgroup in cgroups:
+        counters = cgroup.counters
         for file, fields in (_CGROUP_V2_FIELDS if "" in cgroup_folders else _CGROUP_V1_FIELDS).items():
             pods_cgroup = cgroup_folders.get("") or cgroup_folders.get(file.partition(".")[0])
             if not pods_cgroup:
                 continue
-            for line in read(f"{pods_cgroup}/{cgroup_name}/{file}").splitlines():
+            for line in read(f"{pods_cgroup}/{cgroup.name}/{file}").splitlines():
                 field, _, number = line.rpartition(" ")
                 if field in fields:
                     key, factor = fields[field]
@@ -277,6 +350,28 @@ def _add_details(
         # them. Without one, use the working set, which the container runtime always reports.
         for key in ("usage_bytes", "rss_bytes"):
             counters.values.setdefault(key, counters.values["working_set_bytes"])
-        for name, folder in folders.items():
-            if os.path.isdir(folder):
-                counters.values[f"{name}_bytes"], counters.values[f"{name}_inodes"] = disk_use(folder)
+        if "" in cgroup_folders:
+            devices += device_counters(counters, read(f"{cgroup_folders['']}/{cgroup.name}/io.stat"))
+    return devices
+
+
+def device_counters(owner: Counters, io_stat: str) -> Iterator[Counters]:
+    """Parses the io.stat of a pod or a container, whose lines are like `8:0 rbytes=4096 wbytes=0 rios=1`."""
+    for line in io_stat.splitlines():
+        words = line.split()
+        fields = dict(word.partition("=")[::2] for word in words)
+        values = {key: int(fields[field]) for field, key in _IO_FIELDS.items() if field in fields}
+        if values:
+            # Some kernels omit the line break after a device without fields, so the last device counts.
+            number = [word for word in words if "=" not in word][-1]
+            yield Counters(
+                uid=owner.uid, container=owner.container, device=_device_path(number), values=values
+            )
+
+
+def _device_path(number: str) -> str:
+    """Returns the path of the block device MAJOR:MINOR, or that number if the device is gone."""
+    try:
+        return f"/dev/{os.path.basename(os.readlink(f'/sys/dev/block/{number}'))}"
+    except OSError:
+        return number

@@ -16,24 +16,26 @@ the node's ingress proxy has served.
 """
 
 import asyncio
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from functools import cached_property
+from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.rpc.contract import CallError
-from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra_agent.runtime.contract import Runtime, RuntimeFailure
+from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.server.monitoring.memory_peaks import add_peaks
 from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
-    from orchestra_agent.network.ingress.monitoring.monitor import RouteMonitor
+    from orchestra_agent.masters.identity.node_identity import NodeIdentity
+    from orchestra_agent.network.ingress.loader import IngressLoader
     from orchestra_agent.pods.context import WorkerContext
+    from orchestra_agent.pods.managers.evictions import EvictionManager
     from orchestra_agent.pods.registry import PodRegistry
+    from orchestra_agent.server.monitoring.counters import CounterReader
     from orchestra_agent.server.monitoring.history_readings import HistoryMeter
     from orchestra_agent.server.monitoring.volume_usage import VolumeMeter
 
@@ -45,22 +47,29 @@ _WINDOW_S_MIN = 1.0
 _WINDOW_S_MAX = 60.0
 
 
+class MeteredParts(Protocol):
+    """The agent's components that its metrics describe. `daemon/parts.py` explains them."""
+
+    context: "WorkerContext"
+    evictions: "EvictionManager"
+    identity: "NodeIdentity"
+    ingress: "IngressLoader"
+    pod_meter: "PodMeter"
+    registry: "PodRegistry"
+
+
 class PodMeter:
-    """Measures the pods through the container runtime. Concurrent calls of `measure` run one at a time.
+    """Measures the pods through the container runtime. Concurrent calls of `measure` run one at a time."""
 
-    `route_monitor` returns the counters of the ingress proxy, or None if the node runs none.
-    """
-
-    def __init__(
-        self, runtime: Runtime, clock: Clock, route_monitor: "Callable[[], RouteMonitor | None]"
-    ) -> None:
-        self._route_monitor = route_monitor
-        self.runtime = runtime
-        self._clock = clock
+    def __init__(self, parts: MeteredParts) -> None:
+        self._parts = parts
+        self.runtime = parts.context.runtime
+        self._clock = parts.context.clock
+        # The CPU usage of the whole node in millicores, from its last heartbeat.
+        self.node_cpu_millis = 0
         # The usage at the end of the last measurement. Its `at_ns` is 0 before the first one.
         self._last = UsageSnapshot()
         self._history_meter: HistoryMeter | None = None
-        self._volume_meter: VolumeMeter | None = None
         self._lock = asyncio.Lock()
         # The running `_answer` tasks, referenced here so that they are not garbage collected. Their number
         # needs no limit, because a master merges concurrent identical requests into one.
@@ -87,60 +96,75 @@ class PodMeter:
             before, self._last = self._last, await self.read()
             return rates(before, self._last)
 
-    def answer(
-        self, request: wire.Measure, stub: "AgentsAsyncStub", context: "WorkerContext", pods: "PodRegistry"
-    ) -> None:
+    # To save memory, the modules below are imported only when a request needs them.
+
+    @cached_property
+    def volumes(self) -> "VolumeMeter":
+        """The meter of the node's volumes."""
+        from orchestra_agent.server.monitoring.volume_usage import VolumeMeter
+
+        return VolumeMeter(self._parts.context)
+
+    @cached_property
+    def _counters(self) -> "CounterReader":
+        from orchestra_agent.server.monitoring.counters import CounterReader
+
+        return CounterReader(self._parts.context, self._parts.registry, self.volumes)
+
+    async def node_stats(
+        self, detail: metrics.Detail.ValueType, *, with_disks: bool = True
+    ) -> metrics.NodeStats:
+        """Measures RATES, TOTALS, COUNTERS or SUMMARY. Raises: RuntimeFailure.
+
+        Without `with_disks`, it leaves out the disk usage of containers and volumes, which is slow to
+        measure.
+        """
+        stats = metrics.NodeStats()
+        if detail in (metrics.RATES, metrics.SUMMARY):
+            stats.pods.extend(await self.measure())
+            # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
+            # that contain the cgroups of all pods.
+            add_peaks(stats.pods, await self.runtime.cgroup_folders())
+        if detail != metrics.RATES:
+            stats.counters.extend(await self._counters.read(detail, with_disks=with_disks))
+            stats.counters[0].values["cpu_millis"] = self.node_cpu_millis
+        return stats
+
+    def answer(self, request: wire.Measure, stub: "AgentsAsyncStub") -> None:
         """Starts a task that measures, and sends the result to the master in a separate PushUsage call.
 
-        `stub` is the gRPC client for that master. `context` has the objects that the agent's pod workers
-        share, such as the agent's settings. `pods` has the pods of this node.
+        `stub` is the gRPC client for that master.
         """
-        task = asyncio.get_running_loop().create_task(
-            self._answer(request, stub, context, pods), name="usage"
-        )
+        task = asyncio.get_running_loop().create_task(self._answer(request, stub), name="usage")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _answer(
-        self, request: wire.Measure, stub: "AgentsAsyncStub", context: "WorkerContext", pods: "PodRegistry"
-    ) -> None:
+    async def _answer(self, request: wire.Measure, stub: "AgentsAsyncStub") -> None:
+        parts = self._parts
         try:
             report = wire.UsageReport(id=request.id)
-            if request.detail in (metrics.RATES, metrics.SUMMARY):
-                report.pods.extend(await self.measure())
-                # Adds each pod's peak memory usage from its cgroup. `cgroup_folders` returns the directories
-                # that contain the cgroups of all pods.
-                add_peaks(report.pods, await self.runtime.cgroup_folders())
-            # To save memory, the modules below are imported only when a request needs them.
             if request.sockets_of:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 
-                report.sockets.extend(await sockets_of(pods, request.sockets_of))
+                report.sockets.extend(await sockets_of(parts.registry, request.sockets_of))
             elif request.volumes:
-                from orchestra_agent.server.monitoring.volume_usage import VolumeMeter
-
-                if self._volume_meter is None:
-                    settings = context.settings
-                    self._volume_meter = VolumeMeter(settings.name, settings.data_dir, context.volumes)
-                report.volumes.extend(await self._volume_meter.usage_of(request.volumes))
+                report.volumes.extend(await self.volumes.usage_of(request.volumes))
             elif request.HasField("routes"):
-                monitor = self._route_monitor()
+                monitor = parts.ingress.monitor
                 report.routes.CopyFrom(monitor.report(request.routes) if monitor else wire.RouteReport())
             elif request.detail == metrics.EXPOSITION:
                 from orchestra_agent.server.monitoring.prometheus import agent_metrics
 
-                node_name = context.settings.name
-                scrape = await agent_metrics(node_name, self.runtime, pods, self._route_monitor())
-                report.exposition = scrape.text()
+                report.exposition = (await agent_metrics(parts, with_usage=True)).text()
             elif request.detail == metrics.READINGS:
                 from orchestra_agent.server.monitoring.history_readings import HistoryMeter
 
-                self._history_meter = self._history_meter or HistoryMeter(self.read, pods)
+                self._history_meter = self._history_meter or HistoryMeter(self.read, parts.registry)
                 report.readings.extend(await self._history_meter.take())
-            elif request.detail != metrics.RATES:
-                from orchestra_agent.server.monitoring.counters import read_counters
-
-                report.counters.extend(await read_counters(context, pods, request.detail))
+            else:
+                stats = await self.node_stats(request.detail)
+                report.pods.extend(stats.pods)
+                report.counters.extend(stats.counters)
             await stub.PushUsage(report, timeout=_PUSH_TIMEOUT_S)
         except (RuntimeFailure, CallError) as error:
             log.warning("cannot report the usage of pods", why=error)

@@ -1,47 +1,55 @@
 """The Prometheus metrics of the node agent, named as in the kubelet and cAdvisor.
 
-`serve` offers them on the agent's own metrics port. The control plane can also request them from the agent.
-The `PodRegistry` has one *worker* for each pod of the node, which runs the pod and holds its state. The
-`Runtime` is the container runtime, and the module `facts` reads the machine's CPU count and memory.
+They are /metrics of the kubelet's API, and `serve` offers them at the address in the flag --metrics-listen.
+The `PodRegistry` has one *worker* for each pod of the node, which runs the pod and holds its state.
 """
 
 import asyncio
 from collections import Counter
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from orchestra.aio.prometheus import Metrics, add_process_metrics, serve_metrics
+from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics, serve_metrics
+from orchestra.base.go_x509.pem import read_bundle
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra_agent.network.ingress.loader import IngressLoader
+from orchestra.objects.volumes import claim_name
 from orchestra_agent.node import facts
-from orchestra_agent.pod_model.lifecycle.states import Phase
-from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.runtime.contract import Runtime
+from orchestra_agent.node.operations import OPERATIONS
+from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
+from orchestra_agent.volumes.stats import plugin_of
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.ingress.monitoring.monitor import RouteMonitor
+    from orchestra_agent.server.monitoring.metering import MeteredParts
 
 _CPU = "Cumulative cpu time consumed in seconds."
 _MEMORY = "Current working set in bytes."
 
 
-async def agent_metrics(
-    name: str, runtime: Runtime, registry: PodRegistry, routes: "RouteMonitor | None"
-) -> Metrics:
-    """Collects the metrics of the node called `name`. Raises: RuntimeFailure.
+async def agent_metrics(parts: "MeteredParts", *, with_usage: bool) -> Metrics:
+    """Collects the node's metrics. Raises: RuntimeFailure.
 
-    `routes` has the counters of the node's ingress proxy, if it runs one.
+    `with_usage` adds the CPU and memory usage that /metrics/resource and /metrics/cadvisor have too.
     """
     metrics = Metrics()
-    # The CPU and memory usage of each pod, by its uid, and of each container, by its name in the runtime.
-    usage = await runtime.stats()
-    states: Counter[str] = Counter()
-    for worker in registry:
-        pod = {"namespace": worker.pod.metadata.namespace, "pod": worker.pod.metadata.name}
-        pod_usage = usage.get(worker.uid)
-        if pod_usage is not None:
-            metrics.counter("pod_cpu_usage_seconds_total", _CPU, pod_usage.cpu_millis_total / 1000, **pod)
-            metrics.gauge("pod_memory_working_set_bytes", _MEMORY, pod_usage.memory_bytes, **pod)
+    metrics.gauge("kubelet_node_name", "The node's name; always 1.", 1, node=parts.context.settings.name)
+    _add_pods(metrics, parts)
+    _add_operations(metrics)
+    _add_client_certificate(metrics, parts)
+    await _add_volumes(metrics, parts)
+    if with_usage:
+        await _add_usage(metrics, parts)
+    # This has the counters of the node's ingress proxy, if it runs one.
+    if parts.ingress.monitor is not None:
+        parts.ingress.monitor.add_metrics(metrics)
+    add_build_info(metrics)
+    add_process_metrics(metrics)
+    return metrics
+
+
+def _add_pods(metrics: Metrics, parts: "MeteredParts") -> None:
+    states = Counter({"running": 0})
+    for worker in parts.registry:
         for state in worker.state.containers:
             # An active container is starting, running or stopping. A DONE one has ended and is not restarted.
             if state.is_active:
@@ -51,6 +59,124 @@ async def agent_metrics(
             else:
                 # It waits for its first start, or for a restart.
                 states["created"] += 1
+    running = len(parts.registry.active_workers())
+    metrics.gauge("kubelet_running_pods", "Pods on the node that have not ended.", running)
+    for state_name, count in states.items():
+        metrics.gauge("kubelet_running_containers", "Containers by state.", count, container_state=state_name)
+    for signal, count in parts.evictions.counts.items():
+        metrics.counter("kubelet_evictions", "Evicted pods, by the signal.", count, eviction_signal=signal)
+
+
+def _add_operations(metrics: Metrics) -> None:
+    seconds = OPERATIONS.pod_start_seconds
+    help_ = "Time from a pod's arrival on the node until all its containers have started."
+    metrics.histogram(
+        "kubelet_pod_start_duration_seconds", help_, seconds.bounds, seconds.counts, seconds.total
+    )
+    for operation, seconds in OPERATIONS.pod_worker_seconds.items():
+        metrics.histogram(
+            "kubelet_pod_worker_duration_seconds",
+            "Time to prepare a pod's sandbox (create), or to handle its change (update) or an event (sync).",
+            seconds.bounds, seconds.counts, seconds.total, operation_type=operation,
+        )  # fmt: skip
+    started = OPERATIONS.started_pods
+    errors = OPERATIONS.pod_start_errors
+    metrics.counter("kubelet_started_pods_total", "Pods that the node has admitted.", started.total())
+    metrics.counter("kubelet_started_pods_errors_total", "Failed attempts to start a pod.", errors.total())
+    help_ = "Admitted pods with a user namespace."
+    metrics.counter("kubelet_started_user_namespaced_pods_total", help_, started[True])
+    help_ = "Failed attempts to start a pod with a user namespace."
+    metrics.counter("kubelet_started_user_namespaced_pods_errors_total", help_, errors[True])
+    for operation, seconds in OPERATIONS.runtime_seconds.items():
+        help_ = "Operations of the container runtime."
+        metrics.counter(
+            "kubelet_runtime_operations_total", help_, sum(seconds.counts), operation_type=operation
+        )
+        help_ = "Failed operations of the container runtime."
+        failed = OPERATIONS.runtime_errors[operation]
+        metrics.counter("kubelet_runtime_operations_errors_total", help_, failed, operation_type=operation)
+        metrics.histogram(
+            "kubelet_runtime_operations_duration_seconds", "Duration of the container runtime's operations.",
+            seconds.bounds, seconds.counts, seconds.total, operation_type=operation,
+        )  # fmt: skip
+    # Threads record these, so the loop needs a copy.
+    for (operation, plugin, status), seconds in OPERATIONS.storage_seconds.copy().items():
+        metrics.histogram(
+            "storage_operation_duration_seconds", "Duration of the operations on volumes.",
+            seconds.bounds, seconds.counts, seconds.total,
+            operation_name=operation, status=status, volume_plugin=plugin,
+        )  # fmt: skip
+
+
+def _add_client_certificate(metrics: Metrics, parts: "MeteredParts") -> None:
+    tls = parts.identity.tls
+    if tls is None:
+        return
+    seconds_left = _expiry_seconds(tls.certificate) - parts.context.clock.wall_ns() // NS_PER_SECOND
+    help_ = "Time until the node's client certificate expires, which is in the year 9999."
+    metrics.gauge("kubelet_certificate_manager_client_ttl_seconds", help_, seconds_left)
+    help_ = "Failures to renew the node's client certificate."
+    failures = parts.identity.renewal_failures
+    metrics.counter("kubelet_certificate_manager_client_expiration_renew_errors", help_, failures)
+
+
+@lru_cache(maxsize=1)
+def _expiry_seconds(chain: bytes) -> int:
+    return int(read_bundle(chain)[0].not_after.timestamp())
+
+
+async def _add_volumes(metrics: Metrics, parts: "MeteredParts") -> None:
+    workers = parts.registry.active_workers()
+    counts: Counter[tuple[str, str]] = Counter()
+    for worker in workers:
+        for volume in worker.pod.spec.volumes:
+            bound = parts.context.volumes.volume_of(
+                worker.pod.metadata.namespace, claim_name(worker.pod, volume)
+            )
+            plugin = plugin_of(volume, bound)
+            if plugin:
+                counts[plugin, "desired_state_of_world"] += 1
+                counts[plugin, "actual_state_of_world"] += 0 if worker.state.stage is Stage.OPENING else 1
+    for (plugin, state), count in counts.items():
+        help_ = "Volumes that the node's pods need (desired), and those that are ready (actual)."
+        metrics.gauge("volume_manager_total_volumes", help_, count, plugin_name=plugin, state=state)
+    measured = await parts.pod_meter.volumes.of_pods(workers, only_claims=True)
+    # Several pods may use one claim, which must appear once.
+    by_claim = {(each.pod.metadata.namespace, each.claim): each.stats for each in measured}
+    for (namespace, name), stats in by_claim.items():
+        claim = {"namespace": namespace, "persistentvolumeclaim": name}
+        if stats.capacity_bytes is not None:
+            metrics.gauge(
+                "kubelet_volume_stats_capacity_bytes", "A volume's size.", stats.capacity_bytes, **claim
+            )
+        if stats.available_bytes is not None:
+            help_ = "What can still be written to a volume."
+            metrics.gauge("kubelet_volume_stats_available_bytes", help_, stats.available_bytes, **claim)
+        if stats.used_bytes is not None:
+            metrics.gauge(
+                "kubelet_volume_stats_used_bytes", "A volume's used space.", stats.used_bytes, **claim
+            )
+        if stats.inodes is not None:
+            metrics.gauge("kubelet_volume_stats_inodes", "Inodes of a volume's disk.", stats.inodes, **claim)
+        if stats.inodes_free is not None:
+            help_ = "Free inodes of a volume's disk."
+            metrics.gauge("kubelet_volume_stats_inodes_free", help_, stats.inodes_free, **claim)
+        if stats.inodes_used is not None:
+            metrics.gauge(
+                "kubelet_volume_stats_inodes_used", "A volume's used inodes.", stats.inodes_used, **claim
+            )
+
+
+async def _add_usage(metrics: Metrics, parts: "MeteredParts") -> None:
+    # The CPU and memory usage of each pod, by its uid, and of each container, by its name in the runtime.
+    usage = await parts.context.runtime.stats()
+    for worker in parts.registry:
+        pod = {"namespace": worker.pod.metadata.namespace, "pod": worker.pod.metadata.name}
+        pod_usage = usage.get(worker.uid)
+        if pod_usage is not None:
+            metrics.counter("pod_cpu_usage_seconds_total", _CPU, pod_usage.cpu_millis_total / 1000, **pod)
+            metrics.gauge("pod_memory_working_set_bytes", _MEMORY, pod_usage.memory_bytes, **pod)
+        for state in worker.state.containers:
             # `plan.name` is the container's name in the pod spec, and `run` increases at each restart. The
             # runner, which starts the pod's containers, gives each run a name of its own in the runtime.
             name_in_runtime = worker.runner.name(state.plan.name, state.run)
@@ -70,24 +196,14 @@ async def agent_metrics(
             metrics.gauge(
                 "container_start_time_seconds", "Start of the container, in Unix time.", started, **labels
             )
-    metrics.gauge("kubelet_running_pods", "Pods that the agent runs.", len(registry))
-    for state_name, count in states.items():
-        metrics.gauge("kubelet_running_containers", "Containers by state.", count, container_state=state_name)
-    metrics.gauge("kubelet_node_name", "The node's name; always 1.", 1, node=name)
     metrics.gauge("machine_cpu_cores", "CPU cores that the node may use.", facts.cpu_count())
     metrics.gauge("machine_memory_bytes", "The machine's total memory.", facts.memory_bytes())
     total_bytes, available_bytes = facts.total_and_available_memory()
     metrics.gauge("node_memory_working_set_bytes", _MEMORY, total_bytes - available_bytes)
-    if routes is not None:
-        routes.add_metrics(metrics)
-    add_process_metrics(metrics)
-    return metrics
 
 
-async def serve(
-    node: str, listen: str, runtime: Runtime, registry: PodRegistry, ingress: IngressLoader
-) -> None:
+async def serve(parts: "MeteredParts", listen: str) -> None:
     """Serves /metrics on the address `listen`, which has the form HOST:PORT, until it is cancelled."""
-    async with serve_metrics(listen, lambda: agent_metrics(node, runtime, registry, ingress.monitor)) as port:
+    async with serve_metrics(listen, lambda: agent_metrics(parts, with_usage=True)) as port:
         get_logger("agent").info("serving metrics", listen=listen, port=port)
         await asyncio.Event().wait()

@@ -1,86 +1,171 @@
-"""Measures the disk space that this node's provisioned PersistentVolumes use, for the dashboard.
+"""Measures the volumes on this node, for the dashboard, /stats/summary and `kubelet_volume_stats_*`.
 
-`metering.py` calls it when a master (a control plane server) asks, which happens only while somebody looks
-at a claim. Measuring a volume means visiting all of its files, like `du`, and can take minutes. So each
-result is cached, and a request gets the last result if a new one is not ready in time.
+`metering.py` calls it only when somebody asks. A volume that is a folder on the node's disk is measured by
+adding up its files. One with a file system of its own, such as an NFS export, reports that file system's
+numbers. A CSI driver measures its own volumes. As with the kubelet, hostPaths are not measured.
 """
 
 import asyncio
+import contextlib
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.objects import volumes
+from orchestra.objects.quantity import as_int, parse_quantity
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import storage
+from orchestra.pb import core, storage
+from orchestra_agent.pod_model.lifecycle.states import Stage
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.server.monitoring.slow_readings import WAIT_SECONDS, SlowReadings
 from orchestra_agent.volumes.files.disk_use import disk_use
-from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.stats import VolumeStats
 
-# How long a request waits for new measurements. The master gives up after four seconds.
-_WAIT_SECONDS: Final = 2.0
-# A result is reused for this many times as long as measuring took, so a volume keeps the disk busy for at
-# most 1 % of the time. It is also reused for at least _REUSE_SECONDS_MIN.
-_REUSE_FACTOR: Final = 100
-_REUSE_SECONDS_MIN: Final = 3.0
+if TYPE_CHECKING:
+    from orchestra_agent.pods.worker import PodWorker
+
+_Jobs = dict[Hashable, Callable[[], VolumeStats]]
 
 
-class _Result(NamedTuple):
-    """The last measurement of a volume."""
+class PodVolume(NamedTuple):
+    """A measured volume of a running pod."""
 
-    # None if the volume's folder is missing.
-    usage: wire.VolumeUsage | None
-    # The event loop time from which a request starts a new measurement.
-    expires_at: float
+    pod: core.Pod
+    # Its name in the pod's spec.volumes.
+    name: str
+    # The name of its PersistentVolumeClaim, or "".
+    claim: str
+    stats: VolumeStats
 
 
 class VolumeMeter:
-    """Measures one volume at a time, in a thread. `data_dir` is the agent's data directory."""
+    """Measures volumes in threads, and caches the results."""
 
-    def __init__(self, node: str, data_dir: Path, catalog: VolumeCatalog) -> None:
-        self._node = node
-        self._data_dir = data_dir
-        self._catalog = catalog
-        # Both are keyed by the volume's name.
-        self._results: dict[str, _Result] = {}
-        self._measuring: dict[str, asyncio.Task[None]] = {}
-        self._lock = asyncio.Lock()
+    def __init__(self, context: WorkerContext) -> None:
+        self._context = context
+        # A provisioned volume's key is its name. Any other key is a pod's uid and the name of its volume.
+        self._folders = SlowReadings[VolumeStats]()
+        self._file_systems = SlowReadings[VolumeStats](may_hang=True)
 
     async def usage_of(self, names: Sequence[str]) -> list[wire.VolumeUsage]:
-        """Returns the usage of each named volume that is on this node and has been measured."""
-        known = self._catalog.volumes
-        self._results = {name: result for name, result in self._results.items() if name in known}
-        own = [name for name in names if name in known and volumes.node_of(known[name]) == self._node]
-        loop = asyncio.get_running_loop()
-        for name in own:
-            is_current = name in self._results and loop.time() < self._results[name].expires_at
-            if not is_current and name not in self._measuring:
-                self._measuring[name] = loop.create_task(self._refresh(known[name]), name="volume usage")
-        if pending := [self._measuring[name] for name in own if name in self._measuring]:
-            await asyncio.wait(pending, timeout=_WAIT_SECONDS)
-        usages = (self._results[name].usage for name in own if name in self._results)
-        return [usage for usage in usages if usage is not None]
+        """Returns the usage of each named provisioned volume that is on this node and has been measured."""
+        known = self._context.volumes.volumes
+        node = self._context.settings.name
+        own = [name for name in names if name in known and volumes.node_of(known[name]) == node]
+        found = await self._folders.read({name: self._provisioned_job(known[name]) for name in own})
+        return [
+            wire.VolumeUsage(
+                name=str(name), used_bytes=each.used_bytes or 0, available_bytes=each.available_bytes or 0
+            )
+            for name, each in found.items()
+        ]
 
-    async def _refresh(self, volume: storage.PersistentVolume) -> None:
-        name = volume.metadata.name
-        folder = self._data_dir / volumes.home_of(volume) / volumes.DATA_FOLDER
-        loop = asyncio.get_running_loop()
-        try:
-            async with self._lock:
-                began = loop.time()
-                usage = await asyncio.to_thread(_measure, name, folder)
-                reuse_seconds = max(_REUSE_SECONDS_MIN, _REUSE_FACTOR * (loop.time() - began))
-                self._results[name] = _Result(usage, loop.time() + reuse_seconds)
-        finally:
-            del self._measuring[name]
+    async def of_pods(self, workers: Sequence["PodWorker"], *, only_claims: bool) -> list[PodVolume]:
+        """Returns the volumes of the running pods that have been measured."""
+        folders: _Jobs = {}
+        file_systems: _Jobs = {}
+        csi_pods: dict[str, core.Pod] = {}
+        # Each volume with its pod, its key, and the size of a provisioned volume or else 0.
+        wanted: list[tuple[core.Pod, core.Volume, Hashable, int]] = []
+        for worker in workers:
+            if worker.state.stage in (Stage.OPENING, Stage.CLOSED):
+                continue
+            pod = worker.pod
+            for volume in pod.spec.volumes:
+                claim = volumes.claim_name(pod, volume)
+                if only_claims and not claim:
+                    continue
+                key: Hashable = worker.uid, volume.name
+                size = 0
+                bound = self._context.volumes.volume_of(pod.metadata.namespace, claim) if claim else None
+                if bound is not None and volumes.is_provisioned(bound):
+                    key = bound.metadata.name
+                    size = as_int(parse_quantity(bound.spec.capacity["storage"].string))
+                    folders[key] = self._provisioned_job(bound)
+                elif _is_csi(volume, bound):
+                    csi_pods[worker.uid] = pod
+                elif _has_file_system(volume, bound):
+                    link = worker.directory.link(volume.name)
+                    file_systems[key] = partial(_linked_file_system, link, self._context.runtime.spawner_root)
+                elif (folder := self._pod_folder(worker, volume)) is not None:
+                    folders[key] = partial(_folder_stats, folder)
+                wanted.append((pod, volume, key, size))
+        results = await asyncio.gather(
+            self._folders.read(folders),
+            self._file_systems.read(file_systems),
+            *map(self._csi, csi_pods.values()),
+        )
+        found = {key: stats for result in results for key, stats in result.items()}
+        return [
+            PodVolume(
+                pod,
+                volume.name,
+                volumes.claim_name(pod, volume),
+                found[key].within(size) if size else found[key],
+            )
+            for pod, volume, key, size in wanted
+            if key in found
+        ]
+
+    def _provisioned_job(self, volume: storage.PersistentVolume) -> Callable[[], VolumeStats]:
+        data_dir = self._context.settings.data_dir
+        return partial(_folder_stats, data_dir / volumes.home_of(volume) / volumes.DATA_FOLDER)
+
+    def _pod_folder(self, worker: "PodWorker", volume: core.Volume) -> Path | None:
+        """Returns the folder of an emptyDir or of a volume of generated files, and None for other volumes."""
+        # Imported here, because only a node with pods has loaded these modules.
+        from orchestra_agent.volumes.mounts import volume_root
+        from orchestra_agent.volumes.sources.contents import has_generated_files
+
+        if not (volume.volumeSource.HasField("emptyDir") or has_generated_files(volume.volumeSource)):
+            return None
+        # A volume in memory is mounted only in the mount namespace that this prefix leads into.
+        return Path(f"{self._context.runtime.spawner_root}{volume_root(volume, worker.directory)}")
+
+    async def _csi(self, pod: core.Pod) -> Mapping[Hashable, VolumeStats]:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_SECONDS):
+                found = await self._context.csi_volume_stats(pod)
+                return {(pod.metadata.uid, name): stats for name, stats in found.items()}
+        return {}
 
 
-def _measure(name: str, folder: Path) -> wire.VolumeUsage | None:
-    try:
-        # In a folder with a project quota, this reports the space that is left within the quota.
-        disk = os.statvfs(folder)
-    except OSError:
-        # The volume is not provisioned yet, or its disk is not mounted.
-        return None
-    available_bytes = disk.f_bavail * disk.f_frsize
-    return wire.VolumeUsage(name=name, used_bytes=disk_use(folder).size, available_bytes=available_bytes)
+def _is_csi(volume: core.Volume, bound: storage.PersistentVolume | None) -> bool:
+    if bound is None:
+        return volume.volumeSource.HasField("csi")
+    return bound.spec.persistentVolumeSource.HasField("csi")
+
+
+def _has_file_system(volume: core.Volume, bound: storage.PersistentVolume | None) -> bool:
+    if bound is None:
+        return volume.volumeSource.HasField("nfs")
+    source = bound.spec.persistentVolumeSource
+    return bound.spec.volumeMode != "Block" and (source.HasField("nfs") or source.HasField("local"))
+
+
+def _file_system_stats(path: Path) -> VolumeStats:
+    # In a folder with a project quota, this reports the quota.
+    disk = os.statvfs(path)
+    stats = VolumeStats(
+        capacity_bytes=disk.f_blocks * disk.f_frsize,
+        available_bytes=disk.f_bavail * disk.f_frsize,
+        used_bytes=(disk.f_blocks - disk.f_bfree) * disk.f_frsize,
+    )
+    if not disk.f_files:
+        # Some file systems, such as Btrfs, have no fixed number of inodes.
+        return stats
+    return stats._replace(
+        inodes=disk.f_files, inodes_free=disk.f_ffree, inodes_used=disk.f_files - disk.f_ffree
+    )
+
+
+def _linked_file_system(link: Path, spawner_root: str) -> VolumeStats:
+    return _file_system_stats(Path(f"{spawner_root}{link.readlink()}"))
+
+
+def _folder_stats(folder: Path) -> VolumeStats:
+    stats = _file_system_stats(folder)
+    used = disk_use(folder)
+    return stats._replace(used_bytes=used.size, inodes_used=used.files)

@@ -11,7 +11,7 @@ transfers the files of a PersistentVolume from or to this node.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.contract import Call, CallError
@@ -43,6 +43,7 @@ class StreamServer:
 
     `find_worker` returns the worker (the object that runs a pod) for a pod's uid, or None. `context` returns
     the node's settings and services, which all workers share. `images` is the node's store of images.
+    `send_page` answers a request for a page of the kubelet's API.
     """
 
     def __init__(
@@ -50,7 +51,9 @@ class StreamServer:
         find_worker: Callable[[str], PodWorker | None],
         images: Images,
         context: Callable[[], WorkerContext],
+        send_page: Callable[[StreamCall, streams.KubeletRequest], Awaitable[None]],
     ) -> None:
+        self._send_page = send_page
         self._images = images
         self._context = context
         self._find_worker = find_worker
@@ -159,11 +162,8 @@ class StreamServer:
             await volume_copies.run_command(call, message.open_stream.copy, self._context())
             return
         request = message.open_stream.request
-        # This is `nodes/NAME/proxy/logs/`, which reads the files in the node's log folder.
-        if request.HasField("node_log"):
-            from orchestra_agent.server.streams.node_log import send_node_log
-
-            await send_node_log(call, self._context().settings.node_log_dir, request.node_log.path)
+        if request.HasField("kubelet"):
+            await self._send_page(call, request.kubelet)
         elif request.HasField("port"):
             from orchestra_agent.server.streams.port_forward import connect_node_port, connect_port
 

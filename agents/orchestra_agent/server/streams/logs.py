@@ -9,6 +9,7 @@ A *run* is one start of a container; runs are numbered from 1, and each has its 
 """
 
 import time
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from orchestra.aio.rpc.contract import Call
@@ -97,7 +98,15 @@ def _state_of(worker: PodWorker, name: str) -> ContainerState:
 
 async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None:
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
-    state = _state_of(worker, request.options.container)
+    async with aclosing(log_chunks(worker, request.options)) as chunks:
+        async for chunk in chunks:
+            await call.write(chunk)
+
+
+async def log_chunks(worker: PodWorker, options: api.LogOptions) -> AsyncGenerator[api.LogChunk, None]:
+    """Yields a container's log. The first chunk has no data, and comes at once. Raises: LogFailure."""
+    pod = worker.pod.metadata.name
+    state = _state_of(worker, options.container)
     name = state.plan.name
     # A log file is named after its run's number minus `log_offset`. The offset is 1 if the logs are kept in
     # the kubelet's layout, which begins with 0.log. Otherwise it is 0.
@@ -105,27 +114,27 @@ async def push_log(call: Call, request: wire.OpenLog, worker: PodWorker) -> None
     log_offset = worker.directory.log_offset
     runs = [number + log_offset for number in file_numbers]
     # A run that is still starting has no log yet, so the previous run's log is the newest.
-    wanted = state.run - 1 if request.options.previous or state.run not in runs else state.run
-    if request.options.position:
-        wanted = parse_position(request.options.position)[0]
-    if request.options.previous and (wanted < 1 or wanted not in runs):
-        raise LogFailure(f'previous terminated container "{name}" in pod "{request.pod}" not found')
+    wanted = state.run - 1 if options.previous or state.run not in runs else state.run
+    if options.position:
+        wanted = parse_position(options.position)[0]
+    if options.previous and (wanted < 1 or wanted not in runs):
+        raise LogFailure(f'previous terminated container "{name}" in pod "{pod}" not found')
     if wanted not in runs and state.is_running:
         raise LogFailure(
-            f'the log of container "{name}" in pod "{request.pod}" has been removed from its node: a new one '
+            f'the log of container "{name}" in pod "{pod}" has been removed from its node: a new one '
             "begins with the container's next output"
         )
     if wanted not in runs:
         why = waiting_reason(worker.state, state)
         message = _WAITING_MESSAGES.get(why, why)
-        raise LogFailure(f'container "{name}" in pod "{request.pod}" is waiting to start: {message}')
+        raise LogFailure(f'container "{name}" in pod "{pod}" is waiting to start: {message}')
 
     def ended() -> bool:
         # A container is active while it is starting, running or stopping.
         return state.run != wanted or not state.is_active
 
     # `manifest_of` returns the container's entry in the pod's spec.
-    query = query_of(request.options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
+    query = query_of(options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
     async with aclosing(read_log_with_positions(worker.directory.log(name, wanted), query, ended)) as pieces:
         async for data, position in pieces:
-            await call.write(api.LogChunk(data=data, position=position_text(wanted, position, query.since)))
+            yield api.LogChunk(data=data, position=position_text(wanted, position, query.since))

@@ -1,16 +1,16 @@
-"""The Identity gRPC service: issues client certificates to nodes, and tokens of ServiceAccounts.
+"""The Identity gRPC service: issues certificates to nodes, and tokens of ServiceAccounts.
 
 A node's agent calls `Join` once with a join token (like Kubernetes' bootstrap token), `Renew` to get a new
 certificate when the certificate authority is rotated, and `CreateToken` for the tokens that its pods mount.
-Users call `CreateToken`, too. Any master (control-plane server) serves the calls, which
-`protos/orchestra/pb/identity_v1.proto` documents.
+It calls `IssueServingCertificate` for the kubelet's API. Users call `CreateToken`, too.
+Any master (control-plane server) serves the calls, which `protos/orchestra/pb/identity_v1.proto` documents.
 
 `CALLER` is a context variable with the authenticated caller of the current RPC. Its `credential` is the ID of
 the stored credential, such as a join token or a node's key, with which the caller has authenticated.
 """
 
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
@@ -74,9 +74,17 @@ class IdentityService:
         the stored credentials.
     hub: returns the AgentHub, which serves the node agents' connections. Only its informers are used here.
         It returns None unless this master is the leader (the master that runs the controllers).
+    master_addresses: returns the HOST:PORT of each master's API.
     """
 
-    def __init__(self, gate: Gate, objects: ObjectStore, hub: "Callable[[], AgentHub | None]") -> None:
+    def __init__(
+        self,
+        gate: Gate,
+        objects: ObjectStore,
+        hub: "Callable[[], AgentHub | None]",
+        master_addresses: Callable[[], Iterable[str]] = tuple,
+    ) -> None:
+        self._master_addresses = master_addresses
         self._hub = hub
         self._gate = gate
         self._keys = gate.keys
@@ -121,6 +129,16 @@ class IdentityService:
             await self._credentials.confirm_version(credential.id, request.version)
         await keys.wait_until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
         yield keys.certificate(caller.user.name, credential.public_key)
+
+    async def IssueServingCertificate(
+        self, request: pb.ServingCertificateRequest, context: Context
+    ) -> pb.ServingCertificate:
+        # Imported here, because a cluster whose nodes are never scraped does not need it.
+        from orchestra.api.grpc.security.serving_certificates import issue
+
+        return await issue(
+            self._gate, self._objects, self._master_addresses(), request.address, context.peer()
+        )
 
     async def CreateToken(self, request: pb.TokenRequest, context: Context) -> pb.TokenResponse:
         caller = CALLER.get()

@@ -21,6 +21,9 @@ from orchestra.security.auth.tokens import token_id
 if TYPE_CHECKING:
     from orchestra.pb.identity_v1_pb2 import Certificate
 
+# Parsed certificates are cached, so their size needs a limit.
+_CERTIFICATES_BYTES_MAX = 8 << 10
+
 
 class ReviewsService:
     """Implements the Reviews service with `gate`, the API server's authenticator and authorizer.
@@ -79,6 +82,12 @@ class ReviewsService:
     async def ReviewToken(self, request: pb.ReviewTokenRequest, context: Context) -> pb.UserInfo:
         audiences = [request.audience] if request.audience else []
         user = (await self._gate.review_token(request.token, audiences)).user
+        return pb.UserInfo(name=user.name, groups=user.groups)
+
+    async def ReviewCertificate(self, request: pb.ReviewCertificateRequest, context: Context) -> pb.UserInfo:
+        if len(request.certificate) + len(request.authority) > _CERTIFICATES_BYTES_MAX:
+            raise BadRequest(f"the certificates of a review have at most {_CERTIFICATES_BYTES_MAX} bytes")
+        user = (await self._gate.review_certificate(request.certificate, request.authority)).user
         return pb.UserInfo(name=user.name, groups=user.groups)
 
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> "Certificate":

@@ -172,6 +172,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Join": _named_rule(JOIN_AGENT, "name"),
         # Sends a node its new certificate when the present one is out of date.
         "Renew": requires_right(CONNECT_AGENT),
+        "IssueServingCertificate": requires_right(CONNECT_AGENT),
         # The handler checks the rights, which differ for nodes and users.
         "CreateToken": any_user,
     },
@@ -181,7 +182,10 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
         **dict.fromkeys(("CreateSession", "EndSession"), any_user),
         "ReviewAccess": _review_access_rule,
-        "ReviewToken": requires_right(Attributes("create", "authentication.k8s.io", "tokenreviews")),
+        **dict.fromkeys(
+            ("ReviewToken", "ReviewCertificate"),
+            requires_right(Attributes("create", "authentication.k8s.io", "tokenreviews")),
+        ),
     },
     "access.v1.Access": {
         "CreateJoinToken": _admin_rule("create", "jointokens"),

@@ -31,7 +31,7 @@ def add_monitoring(
     version = "metrics.k8s.io/v1beta1"
     node_handlers = {"get": api.nodes, "list": api.nodes}
     pod_handlers = {"get": api.pods, "list": api.pods}
-    # `NodeProxy` gets `usage` because it emulates the kubelet's endpoints, such as /stats/summary.
+    # `NodeProxy` gets `usage` to render the kubelet's endpoints, such as /stats/summary, for older agents.
     proxy_handlers = {ANY_VERB: with_admission(objects, NodeProxy(objects, usage, pod_streams).answer)}
     routes.add(
         RestRoute(

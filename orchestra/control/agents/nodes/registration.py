@@ -228,6 +228,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
     for condition in [each for each in status.conditions if each.type in withdrawn]:
         status.conditions.remove(condition)
     _update_images(node, register.images)
+    _update_kubelet_port(node, register.kubelet_port)
     return bool(status != before)
 
 
@@ -237,6 +238,14 @@ def update_volumes_in_use(node: core.Node, report: agent.VolumesInUse) -> bool:
     if node.status.volumesInUse == names:
         return False
     node.status.volumesInUse[:] = names
+    return True
+
+
+def _update_kubelet_port(node: core.Node, port: int) -> bool:
+    endpoint = node.status.daemonEndpoints.kubeletEndpoint
+    if endpoint.Port == port:
+        return False
+    endpoint.Port = port
     return True
 
 
@@ -277,6 +286,8 @@ def update_report(node: core.Node, report: agent.NodeReport) -> bool:
     changed |= _update_devices(node, report)
     if report.HasField("images"):
         changed |= _update_images(node, report.images)
+    if report.HasField("kubelet_port"):
+        changed |= _update_kubelet_port(node, report.kubelet_port)
     if report.addresses and list(node.status.addresses) != list(report.addresses):
         del node.status.addresses[:]
         node.status.addresses.extend(report.addresses)

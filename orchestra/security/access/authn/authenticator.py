@@ -127,7 +127,7 @@ class Authenticator:
             if token:
                 return self.identify_token(token)
             if certificate and origin.authority:
-                return self._identify_certificate(certificate, origin.authority)
+                return self.identify_certificate(certificate, origin.authority)
             if not is_from_this_machine or self._local is None:
                 raise Unauthorized(_NO_CREDENTIALS)
             user = await self._local.user_of(origin)
@@ -179,7 +179,7 @@ class Authenticator:
             raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
         return _identity(credential)._replace(audiences=_matching_audiences(API_AUDIENCES, audiences))
 
-    def _identify_certificate(self, certificate: bytes, signer: bytes) -> Identity:
+    def identify_certificate(self, certificate: bytes, signer: bytes) -> Identity:
         """Authenticates a client certificate. `signer` is the CA certificate that TLS verified it with."""
         try:
             subject = subject_of(certificate)
@@ -188,7 +188,7 @@ class Authenticator:
             raise Unauthorized(f"{error}: {_HOW_TO_GET_CREDENTIALS}") from None
         if self._keys.is_master(subject, authority):
             return Identity(User(subject.name, (SUPERUSERS, AUTHENTICATED)))
-        # Only masters get server certificates. This caller is not a current master, so it is a former one.
+        # Only masters get such certificates. This caller is not a current master, so it is a former one.
         if subject.is_server:
             raise Unauthorized(
                 f'"{subject.name}" is not a master of this cluster any more: start it on an empty directory '

@@ -186,6 +186,16 @@ class Gate:
         self._authenticator.check_expiry(identity)
         return identity
 
+    async def review_certificate(self, certificate: bytes, authority: bytes) -> Identity:
+        """Authenticates a client certificate that a node has verified with a CA. Raises: Unauthorized."""
+
+        async def find() -> Identity:
+            return self._authenticator.identify_certificate(certificate, authority)
+
+        identity = await self._find_with_retry(find)
+        self._authenticator.check_expiry(identity)
+        return identity
+
     def cached_caller(self, context: Context) -> AuthenticatedCaller | None:
         """Returns the caller that is cached on the call's connection, if it is valid for this call."""
         connection = context.origin()

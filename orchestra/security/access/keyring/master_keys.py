@@ -56,7 +56,7 @@ class MasterKeys:
         # version of the Trust record, and is called before the master reports its progress in that record.
         self.wait_for_processes: Callable[[int], Awaitable[None]] | None = None
         # The address and the names of the Service `kubernetes`.
-        self._service_hosts: Sequence[str] = ()
+        self.service_hosts: Sequence[str] = ()
         self._private_key = stored.private_key or new_key()
         self.public_key = public_key_of(self._private_key)
         # None until this master has the private key of an authority.
@@ -84,7 +84,7 @@ class MasterKeys:
         has_key_by_authority = {each.id: each.id in keyring.authority_keys for each in trust.authorities}
         if any(has_key_by_authority.values()) and has_key_by_authority != self._tls_built_for:
             self._tls_built_for = has_key_by_authority
-            hosts = (*self._certificate_hosts, *self._service_hosts)
+            hosts = (*self._certificate_hosts, *self.service_hosts)
             self.server_tls = Tls(
                 # The CA certificates with which peers are verified. Masters still accept retired authorities,
                 # so that a node that was switched off during a CA rotation can use its old certificate.
@@ -136,8 +136,8 @@ class MasterKeys:
 
     def set_service_hosts(self, hosts: Sequence[str]) -> None:
         """Puts the address and the names of the Service `kubernetes` into the certificate."""
-        if hosts != self._service_hosts:
-            self._service_hosts = hosts
+        if hosts != self.service_hosts:
+            self.service_hosts = hosts
             self._tls_built_for = None
             self._set_current(self.trust, self.keyring)
             for listener in self._listeners:
@@ -253,7 +253,7 @@ class MasterKeys:
         If that authority is not retired, its signature is enough, because this master's Trust record may not
         list a new master yet. If it is retired, the certificate's key must be a listed master's.
         """
-        # Only masters get certificates that are valid for a TLS server.
+        # Only masters get certificates that are valid both for a TLS server and for a client.
         return subject.is_server and (
             authority in self.unretired_authority_ids or subject.public_key in self._master_public_keys
         )

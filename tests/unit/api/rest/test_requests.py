@@ -7,7 +7,8 @@ import yaml
 
 from orchestra.api.rest.calls import BODY_BYTES_MAX
 from orchestra.api.rest.formats import PROTOBUF
-from orchestra.api.rest.request_info import Query, parse_target
+from orchestra.api.rest.request_info import parse_target
+from orchestra.objects.query_parameters import Query
 from tests.unit.api.rest.asking import Rest
 from tests.unit.store.samples import deployment, pod
 

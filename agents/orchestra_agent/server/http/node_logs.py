@@ -1,59 +1,60 @@
-"""Serves `nodes/NAME/proxy/logs/`: the files and directories in the node's log folder.
+"""Serves /logs/ of the kubelet's API: the files and directories in the node's log folder.
 
-`dispatcher.py` calls `send_node_log` for each such request. Pods may write to that folder, for example log
+`pages.py` calls `node_log` for each such request. Pods may write to that folder, for example log
 shippers that mount it. So, unlike the kubelet, this module follows a symbolic link only if it leads to a
 place in the folder, as the links from its subfolder `containers/` to the log files in `pods/` do.
-
-A `StreamCall` is the streaming gRPC call that carries the response. Its `send` sends one message with the
-given fields. READ_SIZE_BYTES is the most data in one message.
 """
 
 import asyncio
 import html
 import os
 import stat
+from collections.abc import AsyncGenerator
 from itertools import islice
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.pb import streams_v1_pb2 as streams
-from orchestra_agent.server.streams.call import StreamCall
+from orchestra_agent.server.http.messages import PLAIN_TEXT, Response, text_response
 from orchestra_agent.server.streams.descriptors import READ_SIZE_BYTES
 
 DIRECTORY_ENTRIES_MAX: Final = 50_000
+_HTML: Final = "text/html; charset=utf-8"
+_MISSING: Final = text_response(404, "the node's log folder has no such file\n")
+# A file with a NUL among this many bytes at its start counts as binary.
+_SNIFFED_BYTES: Final = 512
 
 
-async def send_node_log(call: StreamCall, folder: Path | None, path: bytes) -> None:
-    """Sends the file or the directory listing at `path` in the log folder.
+async def node_log(folder: Path | None, url_path: str) -> Response:
+    """Answers with the file or the directory listing at a decoded path that begins with /logs.
 
-    `folder` is None on a node without a log folder, which then appears as empty. The first message, marked by
-    `opened=True`, only says in `entry` what is at the path: FILE, DIRECTORY, MISSING or FORBIDDEN. Any
-    content follows in messages with `data`.
-
+    `folder` is None on a node without a log folder, which then appears as empty.
     Raises: OrchestraError if reading fails.
     """
+    path = os.fsencode(url_path.removeprefix("/logs"))
     if folder is None:
-        is_top = not path.strip(b"/")
-        await call.send(opened=True, entry=streams.DIRECTORY if is_top else streams.MISSING)
-        if is_top:
-            await call.send(data=listing([]))
-        return
+        return _MISSING if path.strip(b"/") else Response(200, listing([]), _HTML)
     try:
         fd = open_inside(folder, path)
     except PermissionError:
-        await call.send(opened=True, entry=streams.FORBIDDEN)
-        return
+        return text_response(403, "only readable files and directories within the log folder are served\n")
     except (OSError, ValueError):
-        await call.send(opened=True, entry=streams.MISSING)
-        return
+        return _MISSING
     try:
         status = os.fstat(fd)
-        if stat.S_ISDIR(status.st_mode):
-            await _send_directory(call, fd)
-        else:
-            await _send_file(call, fd, status.st_size)
+        if not stat.S_ISDIR(status.st_mode):
+            # Pods control the content of their logs, so a file is never served as HTML.
+            is_binary = b"\0" in os.pread(fd, _SNIFFED_BYTES, 0)
+            pieces = _read_file(os.dup(fd), status.st_size)
+            # Starting the generator makes its `aclose` close the file.
+            await anext(pieces)
+            return Response(200, pieces, "application/octet-stream" if is_binary else PLAIN_TEXT)
+        if not path.endswith(b"/"):
+            # The links in a listing are relative.
+            return Response(301, b"", headers={"Location": quote(b"/logs" + path + b"/")})
+        return Response(200, await in_thread(_listing_of, fd), _HTML)
     except OSError as error:
         raise OrchestraError(f"cannot read the node's log: {error.strerror}") from None
     finally:
@@ -109,18 +110,16 @@ def _listing_of(fd: int) -> bytes:
     return listing(names)
 
 
-async def _send_directory(call: StreamCall, fd: int) -> None:
-    page = await asyncio.to_thread(_listing_of, fd)
-    await call.send(opened=True, entry=streams.DIRECTORY)
-    for start in range(0, len(page), READ_SIZE_BYTES):
-        await call.send(data=page[start : start + READ_SIZE_BYTES])
-
-
-async def _send_file(call: StreamCall, fd: int, size: int) -> None:
-    """Sends at most the file's initial `size`, because the file may grow faster than the client reads."""
-    await call.send(opened=True, entry=streams.FILE)
-    while data := os.read(fd, min(READ_SIZE_BYTES, size)):
-        size -= len(data)
-        await call.send(data=data)
-        # Lets other tasks run while a large file is read.
-        await asyncio.sleep(0)
+async def _read_file(fd: int, size: int) -> AsyncGenerator[bytes, None]:
+    """Yields b"", and then at most `size` bytes, since a file may grow faster than the client reads."""
+    try:
+        yield b""
+        while data := os.read(fd, min(READ_SIZE_BYTES, size)):
+            size -= len(data)
+            yield data
+            # Lets other tasks run while a large file is read.
+            await asyncio.sleep(0)
+    except OSError as error:
+        raise OrchestraError(f"cannot read the node's log: {error.strerror}") from None
+    finally:
+        os.close(fd)

@@ -2,10 +2,10 @@
 
 Orchestra's node agent replaces the kubelet, and reports named integers in a `NodeStats` message. All are
 called "counters", whether they only grow (`cpu_ns`) or are gauges (`rss_bytes`). The message's list
-`counters` has one entry for the node and for each pod, container and network interface. An entry's `values`
-maps counter names to integers, and omits those that the agent has not measured.
+`counters` has one entry for the node and for each pod, container, interface, block device and volume. An
+entry's `values` maps counter names to integers, and omits those that the agent has not measured.
 
-`kubelet.py` imports this module on the first request for such a page. This module does no I/O.
+The agent's `server/http/pages.py` calls this module, and so does a master for an older agent. It does no I/O.
 """
 
 from collections import defaultdict
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.base.units import NS_PER_SECOND
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.times import format_seconds, format_time
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
@@ -39,6 +39,19 @@ CADVISOR_SERIES: Final = {
     "usage_bytes": ("memory_usage_bytes", "Memory in use, with caches."),
     "rss_bytes": ("memory_rss", "Anonymous memory, in bytes."),
     "cache_bytes": ("memory_cache", "Page cache, in bytes."),
+    "mapped_bytes": ("memory_mapped_file", "Files that are mapped into memory, in bytes."),
+    "swap_bytes": ("memory_swap", "Swap in use, in bytes."),
+    "peak_bytes": ("memory_max_usage_bytes", "The most memory that was ever in use, with caches."),
+    "limit_hits": ("memory_failcnt", "How often the memory limit was reached."),
+    "limit_bytes": ("spec_memory_limit_bytes", "The memory limit, or 0 if there is none."),
+    "cpu_shares": ("spec_cpu_shares", "The CPU request, in 1024ths of a core."),
+    "cpu_period_us": ("spec_cpu_period", "The length of a period, in microseconds."),
+    "cpu_quota_us": ("spec_cpu_quota", "The CPU limit, in microseconds per period."),
+    "seen_seconds": ("last_seen", "The time of the measurement, in Unix time."),
+    "reads": ("fs_reads_total", "Reads from a block device. Only with cgroup v2."),
+    "writes": ("fs_writes_total", "Writes to a block device. Only with cgroup v2."),
+    "read_bytes": ("fs_reads_bytes_total", "Bytes read from a block device. Only with cgroup v2."),
+    "written_bytes": ("fs_writes_bytes_total", "Bytes written to a block device. Only with cgroup v2."),
     "oom_kills": ("oom_events_total", "Processes killed for lack of memory."),
     "processes": ("processes", "The number of processes."),
     # A container has the first of these two counters, and the node has the second.
@@ -77,6 +90,7 @@ _BLOCKS: Final = {
         "pageFaults": "page_faults",
         "majorPageFaults": "major_page_faults",
     },
+    "swap": {"swapUsageBytes": "swap_bytes"},
     "rlimit": {"maxpid": "pids_max", "curproc": "threads"},
 }
 # The same for the blocks about the use of the node's disk. Each also gets the fields of _NODE_DISK_FIELDS.
@@ -92,6 +106,16 @@ _NODE_DISK_FIELDS: Final = {
     "inodesFree": "fs_inodes_free",
     "inodes": "fs_inodes",
 }
+_VOLUME_FIELDS: Final = {
+    "availableBytes": "volume_available_bytes",
+    "capacityBytes": "volume_capacity_bytes",
+    "usedBytes": "volume_used_bytes",
+    "inodesFree": "volume_inodes_free",
+    "inodes": "volume_inodes",
+    "inodesUsed": "volume_inodes_used",
+}
+# The members of the summary's objects that are left out if only CPU and memory are requested.
+_NOT_CPU_OR_MEMORY: Final = (*_DISK_BLOCKS, "network", "process_stats", "rlimit", "runtime", "volume")
 _INTERFACE_FIELDS: Final = {
     "rxBytes": "rx_bytes",
     "rxErrors": "rx_errors",
@@ -106,17 +130,29 @@ class KubeletPages:
     def __init__(self, node: str, pods: Iterable[core.Pod], stats: metrics.NodeStats, now_ns: int) -> None:
         self._node = node
         self._pods = {pod.metadata.uid: pod for pod in pods}
+        self._now_ms = now_ns // NS_PER_MS
         self._now = format_seconds(now_ns // NS_PER_SECOND)
         # `_values[uid][container]` and `_interfaces[uid][interface]` have the counters of a pod's container
         # or interface. `_values[uid][""]` has the pod's totals. The UID "" stands for the node: it has totals
         # too, and its containers are Kubernetes' "system containers", such as `kubelet` and `runtime`.
         self._values: dict[str, dict[str, dict[str, int]]] = defaultdict(lambda: defaultdict(dict))
         self._interfaces: dict[str, dict[str, Values]] = defaultdict(dict)
+        # By the pod's UID.
+        self._volumes: dict[str, list[metrics.Counters]] = defaultdict(list)
+        # By the pod's UID and the container's name.
+        self._devices: dict[tuple[str, str], list[metrics.Counters]] = defaultdict(list)
         for each in stats.counters:
-            if each.interface:
+            if each.volume:
+                self._volumes[each.uid].append(each)
+            elif each.device:
+                self._devices[each.uid, each.container].append(each)
+            elif each.interface:
                 self._interfaces[each.uid][each.interface] = each.values
             else:
-                self._values[each.uid][each.container].update(each.values)
+                values = self._values[each.uid][each.container]
+                values.update(each.values)
+                if "started_ns" in values:
+                    values["seen_seconds"] = now_ns // NS_PER_SECOND
         self._counters = stats.counters
         # Merge in `stats.pods`, a separate measurement of the current CPU and memory usage. Skip a container
         # that has no counters, because it has exited between the two measurements. But skip none if the agent
@@ -137,7 +173,7 @@ class KubeletPages:
             # its object is deleted. An older agent omits them, and they are then taken from the Pod object.
             stored_pod = self._pods.get(each.uid, core.Pod())
             name = each.name or stored_pod.metadata.name
-            if not name or each.container or each.interface:
+            if not name or each.container or each.interface or each.volume or each.device:
                 continue
             pod = core.Pod()
             pod.metadata.name = name
@@ -150,7 +186,7 @@ class KubeletPages:
         return result
 
     def resource(self) -> str:
-        """Returns /metrics/resource."""
+        """Returns /metrics/resource. metrics-server needs the timestamps of its samples for rates."""
         page = Metrics()
         _add_samples(page, "node", _RESOURCE_SERIES, self._values[""][""], {})
         for uid, pod in self._pods.items():
@@ -166,7 +202,7 @@ class KubeletPages:
                     )
                 else:
                     _add_samples(page, "pod", _RESOURCE_SERIES, values, labels)
-        return page.text()
+        return page.text(timestamp_ms=self._now_ms)
 
     def cadvisor(self) -> str:
         """Returns /metrics/cadvisor.
@@ -195,13 +231,11 @@ class KubeletPages:
                     "image": images.get(name) or "node",
                     "name": f"{uid}/{name}",
                 }
-                _add_samples(
-                    page,
-                    "container",
-                    CADVISOR_SERIES,
-                    values,
-                    (labels | container_labels) if name else labels,
-                )
+                own_labels = (labels | container_labels) if name else labels
+                _add_samples(page, "container", CADVISOR_SERIES, values, own_labels)
+                for each in self._devices[uid, name]:
+                    device_labels = {**own_labels, "device": each.device}
+                    _add_samples(page, "container", CADVISOR_SERIES, each.values, device_labels)
             # All containers of a pod share its network. Its series get the labels of a container "sandbox".
             sandbox = {"id": f"{cgroup}/sandbox", "image": "sandbox", "name": uid} if uid else {}
             for name, interface_values in self._interfaces[uid].items():
@@ -214,9 +248,9 @@ class KubeletPages:
                 )
         return page.text()
 
-    def summary(self) -> dict[str, Any]:
+    def summary(self, *, only_cpu_and_memory: bool = False) -> dict[str, Any]:
         """Returns /stats/summary."""
-        pods = [
+        pods: list[dict[str, Any]] = [
             {
                 "podRef": {"name": pod.metadata.name, "namespace": pod.metadata.namespace, "uid": uid},
                 "startTime": format_time(pod.status.startTime),
@@ -232,7 +266,21 @@ class KubeletPages:
         if "fs" in node:
             # `fs` is the file system of the agent's data directory. Images and writable layers are there too.
             node["runtime"] = {"imageFs": node["fs"], "containerFs": node["fs"]}
+        if only_cpu_and_memory:
+            for each in (node, *pods, *(container for pod in pods for container in pod["containers"])):
+                for member in _NOT_CPU_OR_MEMORY:
+                    each.pop(member, None)
         return {"node": node, "pods": pods}
+
+    def _volume(self, counters: metrics.Counters) -> dict[str, Any]:
+        volume: dict[str, Any] = {"time": self._now, "name": counters.volume}
+        volume.update(_fields_from_counters(_VOLUME_FIELDS, counters.values))
+        if counters.claim:
+            volume["pvcRef"] = {
+                "name": counters.claim,
+                "namespace": self._pods[counters.uid].metadata.namespace,
+            }
+        return volume
 
     def _containers(self, uid: str) -> list[dict[str, Any]]:
         return [{"name": name, **self._blocks(values)} for name, values in self._values[uid].items() if name]
@@ -243,6 +291,8 @@ class KubeletPages:
         result = self._blocks(totals)
         if uid and "processes" in totals:
             result["process_stats"] = {"process_count": totals["processes"]}
+        if self._volumes[uid]:
+            result["volume"] = list(map(self._volume, self._volumes[uid]))
         interfaces = [
             {"name": name, **_fields_from_counters(_INTERFACE_FIELDS, values)}
             for name, values in self._interfaces[uid].items()

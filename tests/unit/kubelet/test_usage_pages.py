@@ -1,6 +1,6 @@
 """A kubelet's pages show what an agent has measured, and nothing else."""
 
-from orchestra.api.rest.monitoring.kubelet_metrics import KubeletPages
+from orchestra.kubelet.usage_pages import KubeletPages
 from orchestra.pb import core, meta
 from orchestra.pb import metrics_v1_pb2 as metrics
 

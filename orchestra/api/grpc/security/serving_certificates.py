@@ -1,0 +1,84 @@
+"""Issues the certificates with which nodes serve the kubelet's API, for `Identity.IssueServingCertificate`.
+
+Kubernetes has a CertificateSigningRequest for this, which somebody must approve. Here the checks of
+`security/auth/serving_names.py` take the place of the approval, and nothing is stored.
+"""
+
+import contextlib
+from collections.abc import Iterable
+from typing import Final
+
+from orchestra.base.errors import Forbidden, NotFound, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE
+from orchestra.pb import identity_v1_pb2 as pb
+from orchestra.security.access.calls import CALLER
+from orchestra.security.access.filters.gate import Gate
+from orchestra.security.auth.serving_names import (
+    KnownHosts,
+    address_refusal,
+    canonical,
+    canonical_set,
+    name_refusal,
+)
+from orchestra.security.pki.certificates import issue_serving
+from orchestra.store.objects import ObjectStore
+
+log = get_logger("access")
+
+# Nothing revokes a serving certificate, so it is short-lived. But the usual alert on its expiry fires a week
+# ahead.
+_LIFETIME_SECONDS: Final = 14 * 24 * 3600
+
+
+async def issue(
+    gate: Gate, objects: ObjectStore, master_addresses: Iterable[str], address: str, peer: str
+) -> pb.ServingCertificate:
+    """Returns a certificate for the calling node, which listens at the IP `address`. Raises: ApiError.
+
+    `master_addresses` has the HOST:PORT of each master, and `peer` is the one from which the node calls.
+    """
+    caller = CALLER.get()
+    name = caller.user.node
+    credential = gate.credential_cache.by_id.get(caller.credential)
+    if not name or credential is None or credential.type != credential.NODE:
+        raise Forbidden("only a node that has joined the cluster gets a serving certificate")
+    await gate.keys.wait_ready()
+    nodes = gate.authorizer.cache(NODE)
+    await gate.catch_up()
+    node = nodes.get("", name)
+    if node is None or all(each.address != address for each in node.status.addresses):
+        raise Unavailable(f'the status of node "{name}" does not list the address {address[:64]} yet')
+    others = (each for each in nodes.list() if each.metadata.name != name)
+    known = KnownHosts(
+        api_service=canonical_set(gate.keys.service_hosts),
+        masters=await _hosts_of_masters(gate, objects, master_addresses),
+        nodes=canonical_set(
+            each.address for other in others for each in other.status.addresses if each.type != "Hostname"
+        ),
+    )
+    source = "127.0.0.1" if peer.startswith("unix:") else canonical(peer.rpartition(":")[0])
+    address = canonical(address)
+    refusals = {name: name_refusal(name, source, known), address: address_refusal(address, source, known)}
+    omissions = [f"{host}: {why}" for host, why in refusals.items() if why]
+    if omissions:
+        log.warning("a node's serving certificate lacks a name", node=name, why="; ".join(omissions))
+    hosts = [host for host, why in refusals.items() if not why]
+    # `chain` has the cross-certificates for clients that trust only an earlier CA.
+    signer, chain = gate.keys.signer()
+    ends = gate.credential_cache.now_seconds() + _LIFETIME_SECONDS
+    certificate = issue_serving(caller.user.name, credential.public_key, signer, hosts, ends)
+    return pb.ServingCertificate(
+        certificate=certificate + chain, expiration_seconds=_LIFETIME_SECONDS, omissions=omissions
+    )
+
+
+async def _hosts_of_masters(gate: Gate, objects: ObjectStore, master_addresses: Iterable[str]) -> set[str]:
+    """Returns the names in this master's certificate, and the names and addresses of the other masters."""
+    hosts = [*gate.keys.hosts, *gate.keys.trust.masters]
+    hosts += [address.rpartition(":")[0] for address in master_addresses]
+    # This has the IP addresses of the masters that are known by DNS names.
+    with contextlib.suppress(NotFound):
+        api_endpoints = await objects.get(ENDPOINT_SLICE, "default", "kubernetes")
+        hosts += [address for endpoint in api_endpoints.endpoints for address in endpoint.addresses]
+    return canonical_set(hosts)
