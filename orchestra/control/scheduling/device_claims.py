@@ -22,7 +22,7 @@ from orchestra.base.errors import ApiError, Conflict, Forbidden, Invalid, NotFou
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.cache import SchedulerCache
-from orchestra.control.scheduling.devices.constraints import DeviceNeeds, DevicePlanner, find_claims
+from orchestra.control.scheduling.devices.constraints import DeviceNeeds, DevicePlanner, find_claims, is_available_on
 from orchestra.control.scheduling.devices.inventory import DeviceInventory
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects import devices
@@ -209,6 +209,23 @@ class DeviceClaims:
             cycle = self._cache().cycle
             self._planner.restrict(needs, cycle, cycle.potential_nodes(shape))
         return needs
+
+    def why_no_devices(self, pods: Sequence[core.Pod], node: str) -> str:
+        """Returns why a replacement for one of these pods would get no devices on a node, or ""."""
+        cycle = self._cache().cycle
+        target = cycle.view.nodes.get(node)
+        if target is None:
+            return f"the scheduler does not know the node {node} yet"
+        for pod in pods:
+            claims = (self._claims.get(pod.metadata.namespace, name) for name in devices.claim_names(pod))
+            to_allocate = [
+                claim for claim in claims if claim is not None and not is_available_on(claim, target)
+            ]
+            needs = DeviceNeeds(unallocated=to_allocate)
+            self._planner.restrict(needs, cycle, target.bit)
+            if why := needs.obstacle or next((reason for _, reason in needs.nodes), ""):
+                return f'pod "{pod.metadata.name}" ({why})'
+        return ""
 
     def reserve_before(self, bind: Write, pod: core.Pod, needs: DeviceNeeds, node: str) -> Write:
         """Assumes a pod's devices on `node`. Returns a write that reserves its claims, and then binds it."""

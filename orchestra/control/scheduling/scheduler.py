@@ -51,6 +51,7 @@ from orchestra.objects.kinds import (
     NETWORK_POLICY,
     NODE,
     POD,
+    RESOURCE_CLAIM,
     ApiObject,
     Kind,
     ObjectT,
@@ -131,8 +132,11 @@ class Scheduler:
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         # Records an Event on each unschedulable pod, which names the node that comes closest to fitting it.
         self._nearest = NearestNodeReporter(self._pods, recorder, lambda: self._cache.cycle)
-        # Allocates ResourceClaims. None until the first pod has one.
+        # Allocates ResourceClaims. None until a claim exists, or a pending pod refers to one.
         self._devices: DeviceClaims | None = None
+        # Whether the next round has to create `_devices`.
+        self._needs_devices = False
+        self._resource_claims = informers.of(RESOURCE_CLAIM)
         self._reset()
         self._has_run = False
         self._meter: SchedulerMeter | None = None
@@ -182,7 +186,10 @@ class Scheduler:
 
         Orchestra can move a volume to another node. It first asks this about the pods that use the volume.
         """
-        return why_unplaced(pods, node, present, self.selections, self._cache.cycle)
+        why = why_unplaced(pods, node, present, self.selections, self._cache.cycle)
+        if why or self._devices is None or not any(pod.spec.resourceClaims for pod in pods):
+            return why
+        return self._devices.why_no_devices(pods, node.metadata.name)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         # While this handler runs, the informer's `changed_parts` says which top-level fields of the pod, such
@@ -285,6 +292,8 @@ class Scheduler:
         Rounds can overlap. `run_workers` calls this in a loop, but if a write waits for a slow admission
         webhook, it starts the next round in another task without waiting for this one.
         """
+        if self._devices is None and (self._needs_devices or len(self._resource_claims)):
+            await self._load_devices()
         # Wait until these two informers have reached the same store revision as the pods' informer. A
         # NetworkPolicy or a namespace that was stored before a pod must be known when the pod is scheduled.
         revision = self._pods.revision
@@ -347,8 +356,7 @@ class Scheduler:
                     cache.dequeue(key)
                 elif pod.spec.resourceClaims and self._devices is None:
                     self._queue.put_back(key)
-                    if not writes:
-                        await self._load_devices()
+                    self._needs_devices = True
                     break
                 elif not self._decide(key, pod, writes) or spent_ns > ROUND_NS:
                     break

@@ -1,4 +1,4 @@
-"""The controllers of dynamic resource allocation. See docs/how-to/devices.md.
+"""The controllers of dynamic resource allocation. See docs/how-to/resource-claims.md.
 
 `loader.py` imports and starts them with the first ResourceClaim, or the first pod that refers to one.
 `claims.py` creates claims from templates, and frees the claims of finished pods; the pure `plan.py` decides

@@ -98,6 +98,14 @@ def _matches(selector: core.NodeSelector, node: NodeView) -> bool:
     return any(term_matches(term, node) for term in selector.nodeSelectorTerms)
 
 
+def is_available_on(claim: resource.ResourceClaim, node: NodeView) -> bool:
+    """Whether a claim is allocated, and the node reaches its devices."""
+    allocation = claim.status.allocation
+    return claim.status.HasField("allocation") and (
+        not allocation.HasField("nodeSelector") or _matches(allocation.nodeSelector, node)
+    )
+
+
 def _matched_selectors(selectors: Sequence[bytes], node: NodeView) -> tuple[bytes, ...]:
     return tuple(each for each in selectors if each == ALL_NODES or _matches(decode_selector(each), node))
 

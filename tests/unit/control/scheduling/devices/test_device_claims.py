@@ -16,7 +16,7 @@ from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.objects.devices import ADMIN_ACCESS_LABEL, FINALIZER, RESERVATIONS_MAX
-from orchestra.objects.kinds import NAMESPACE, POD, RESOURCE_CLAIM, RESOURCE_SLICE
+from orchestra.objects.kinds import NAMESPACE, NODE, POD, RESOURCE_CLAIM, RESOURCE_SLICE
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core, meta, resource, scheduling
 from orchestra.store.informer import Informers
@@ -51,7 +51,7 @@ class Cluster:
     async def leader(self) -> AsyncIterator[None]:
         clock = self.objects.clock
         informers = Informers(self.objects)
-        scheduler = Scheduler(self.objects, informers, self.events, clock)
+        self.scheduler = scheduler = Scheduler(self.objects, informers, self.events, clock)
         loader = DevicesLoader(
             ControllerContext(
                 self.objects,
@@ -241,6 +241,14 @@ async def test_a_pod_preempts_only_on_a_node_with_free_devices(cluster: Cluster)
     await cluster.remove(POD, "on-b")
     await asyncio.sleep(1)
     assert await cluster.nodes() == ["a", "b"]
+
+
+async def test_a_volume_moves_only_to_a_node_with_devices_for_its_pods(cluster: Cluster) -> None:
+    await cluster.create(template(), slice_of("a", "x"), pod_using("p"))
+    arguments = [await cluster.pod("p")], await cluster.objects.get(NODE, "", "b"), []
+    assert "no matching device" in cluster.scheduler.why_unplaced(*arguments)
+    await cluster.create(slice_of("b", "y"))
+    assert cluster.scheduler.why_unplaced(*arguments) == ""
 
 
 class DoubtfulStore(MemoryStore):
