@@ -22,7 +22,12 @@ from orchestra.base.errors import ApiError, Conflict, Forbidden, Invalid, NotFou
 from orchestra.base.log import get_logger
 from orchestra.base.records import dataclass
 from orchestra.control.scheduling.cache import SchedulerCache
-from orchestra.control.scheduling.devices.constraints import DeviceNeeds, DevicePlanner, find_claims, is_available_on
+from orchestra.control.scheduling.devices.constraints import (
+    DeviceNeeds,
+    DevicePlanner,
+    find_claims,
+    is_available_on,
+)
 from orchestra.control.scheduling.devices.inventory import DeviceInventory
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects import devices
@@ -140,6 +145,11 @@ class DeviceClaims:
         await slices.subscribe_in_slices(self._handler_for(inventory.set_slice))
         await self._claims.subscribe_in_slices(self._claim_changed)
         self._pods.subscribe(self._pod_changed, replays=False)
+
+    async def catch_up(self, revision: int) -> None:
+        """Waits until the inventory has all changes up to a revision, such as a taint before a new pod."""
+        for kind in (DEVICE_CLASS, DEVICE_TAINT_RULE, RESOURCE_SLICE, RESOURCE_CLAIM):
+            await self._informers.of(kind).catch_up(revision)
 
     def _handler_for(self, update: Callable[[str, ObjectT | None], None]) -> Handler[ObjectT]:
         """Returns an informer's handler that passes each change to a method of the inventory."""

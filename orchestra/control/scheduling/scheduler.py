@@ -299,6 +299,8 @@ class Scheduler:
         revision = self._pods.revision
         await self._policies.catch_up(revision)
         await self._namespaces.catch_up(revision)
+        if self._devices is not None:
+            await self._devices.catch_up(revision)
         self._wake.clear()
         await self._apply_changes()
         self._cache.retry_after_changes()
