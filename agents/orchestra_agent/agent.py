@@ -145,6 +145,7 @@ class Agent:
             await parts.allocatable.enforce(runtime)
             async with parts.supervisor:
                 await parts.devices.start()
+                await parts.csi.start()
                 if recovered.checkpoints or recovered.sandboxes:
                     # This imports the pods' state machine, which a new node does not need yet.
                     from orchestra_agent.pods.managers.recovery import recover_pods
@@ -217,6 +218,7 @@ class Agent:
                     parts.session,
                     parts.registry,
                     parts.context.volumes,
+                    parts.csi,
                     parts.store,
                     death_notice,
                     self._stop_pod_updates,

@@ -48,6 +48,9 @@ class MasterHandler:
         parts.scale_to_zero.start_session()
         # `instance` identifies this run of the agent, and `reports()` has the current status of each pod.
         register = parts.status.register(parts.instance, parts.registry.reports())
+        register.volumes_in_use.CopyFrom(parts.csi.start_session())
+        # Even an empty list tells the master that this agent mounts CSI volumes.
+        register.volumes_in_use.SetInParent()
         # A bookmark is an opaque value from the master, like a resourceVersion. Sending back the last one
         # lets the master send only the Services and EndpointSlices that have changed since.
         register.bookmark = self._shared.start_session()
@@ -91,6 +94,7 @@ class MasterHandler:
             # `store` is the on-disk copy of the node's objects. Delete the pods that have no worker from it.
             parts.store.delete_other_pods(parts.registry.uids())
             await parts.devices.release_others()
+            parts.csi.release_others(parts.registry.uids())
         # The resulting task waits for the `pending` task, and also for the ingress proxy.
         all_caught_up = parts.ingress.handle(orders, pending=services_caught_up)
         # `end` stores the batch's bookmark, now that the whole batch has been applied.

@@ -56,6 +56,8 @@ from orchestra_agent.server.http.loader import KubeletApi
 from orchestra_agent.server.monitoring.metering import PodMeter
 from orchestra_agent.server.streams.dispatcher import StreamServer
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.csi.contract import CsiDependencies
+from orchestra_agent.volumes.csi.loader import RECORDS_FOLDER, CsiLoader
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
@@ -222,6 +224,24 @@ class AgentParts:
             loopback_addresses=self.fallback.places,
             write_service_names=self.fallback.write_names,
         )
+        # Mounts the volumes of CSI drivers.
+        self.csi = self.context.csi = CsiLoader(
+            CsiDependencies(
+                settings.name,
+                self.plugins.root,
+                settings.data_dir / RECORDS_FOLDER,
+                self.context.volumes,
+                self.supervisor,
+                self.clock,
+                self.identity,
+                api=self.api.client,
+                is_connected=lambda: self.session.connected,
+                send_volumes_in_use=self.session.outbox.report_volumes_in_use,
+                record=self.reporter.record_about,
+            )
+        )
+        self.context.csi_volume_stats = self.csi.volume_stats
+        self.plugins.handlers["CSIPlugin"] = self.csi.plugin_handler
         # Restarts containers after the node's IP address has changed.
         self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
         self.lease = lease

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra_agent.daemon.local_store import NodeStateStore
 from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -75,6 +75,14 @@ class NodeReporter:
     def record(self, about: core.Pod | core.Service | None, event: instructions.RecordEvent) -> None:
         """Sends an Event about a pod or a Service. If `about` is None, the Event is about the node."""
         if not self.is_stopping:
+            self._parts.session.outbox.record(self._parts.events.event(about, event))
+
+    def record_about(
+        self, about: core.Pod | storage.PersistentVolumeClaim, event_type: str, reason: str, message: str
+    ) -> None:
+        """Sends an Event about a whole pod, or about a claim. `event_type` is Normal or Warning."""
+        if not self.is_stopping:
+            event = instructions.RecordEvent(event_type, reason, message, container="")
             self._parts.session.outbox.record(self._parts.events.event(about, event))
 
     def record_port(self, service: core.Service, port: int, why: str) -> None:

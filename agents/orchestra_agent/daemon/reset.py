@@ -34,6 +34,8 @@ _FOLDERS: Final = (
     "held",
     # The folder "kept" has copies of the node's pods and their configuration, to start them while offline.
     "kept",
+    # The records of mounted CSI volumes.
+    "csi",
     # The manifests of static pods.
     "manifests",
     # The files of the Ingress and Gateway proxy.

@@ -20,12 +20,15 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.pods.managers import node_shutdown
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 log = get_logger("agent")
 
 # How long the master waits for a restarted agent before it replaces the node's pods.
 RESTART_SECONDS: Final = 60
+# How long CSI drivers get to unstage the volumes of stopped pods, before their own pods are stopped.
+_UNSTAGE_SECONDS: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +41,7 @@ class AgentShutdown:
     registry: PodRegistry
     # The node's PersistentVolumes.
     volumes: VolumeCatalog
+    csi: CsiLoader
     # The files in which the agent keeps its state across restarts.
     store: NodeStateStore
     # Prepares the "death notice": a gRPC request that the spawner sends to a master after the agent has
@@ -61,6 +65,7 @@ class AgentShutdown:
             # wait for a new agent before it replaces the node's pods.
             await self.session.say_goodbye()
             self.close()
+            await self._stop_csi_users(self.settings.exit_grace_seconds)
             await self.registry.stop_all(self.settings.exit_grace_seconds)
             return True
         await self._flush()
@@ -100,8 +105,14 @@ class AgentShutdown:
         # them. Pods that no other node can take start here again after the reboot.
         await self.session.say_goodbye(restarting_s=0 if has_move_begun else RESTART_SECONDS)
         self.close()
+        await self._stop_csi_users(max(seconds - critical_s - (loop.time() - began), 0))
         left_s = max(seconds - (loop.time() - began), critical_s)
         await node_shutdown.stop_pods(self.registry, left_s, critical_s)
+
+    async def _stop_csi_users(self, grace_s: float) -> None:
+        """Stops the pods that have CSI volumes, while the drivers' pods still run and can unmount them."""
+        await self.registry.stop_all(grace_s, lambda worker: self.csi.has_volumes(worker.uid))
+        await self.csi.finish(_UNSTAGE_SECONDS)
 
     async def _flush(self) -> None:
         """Writes the changes that the on-disk store has queued."""

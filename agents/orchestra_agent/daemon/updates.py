@@ -40,6 +40,7 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.messages import PodChanged
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.worker_factory import new_worker
+from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.directory import PodDirectory, remove_orphaned_directories
 
 log = get_logger("agent")
@@ -88,6 +89,8 @@ class UpdateHandler:
         # The default says that it was killed when the spawner, the parent process of all containers, died.
         self._unknown_exit = SPAWNER_LOST
         self._restore_grace = RestoreGracePeriod(network.catalog, context.volumes)
+        # By uid: the tasks that wait for a CSI driver before they report a deleted pod without a worker.
+        self._unpublishing: dict[str, asyncio.Task[None]] = {}
         # Set when the agent shuts down, so that no more pods start.
         self.closed = False
 
@@ -311,6 +314,24 @@ class UpdateHandler:
         meta = pod.metadata
         self._report(wire.PodReport(namespace=meta.namespace, name=meta.name, uid=meta.uid, finished=True))
 
+    async def _unpublish_and_report(self, pod: core.Pod, csi: CsiLoader) -> None:
+        """Finishes a pod with CSI volumes that was deleted while the node was down."""
+        try:
+            csi.release(pod)
+            await csi.wait_until_unpublished(pod.metadata.uid)
+            await self._report_finished(pod)
+        finally:
+            del self._unpublishing[pod.metadata.uid]
+
+    async def _report_finished(self, pod: core.Pod) -> None:
+        await asyncio.to_thread(PodDirectory.of(self._context.settings.data_dir, pod).remove)
+        meta = pod.metadata
+        self._report(
+            wire.PodReport(
+                namespace=meta.namespace, name=meta.name, uid=meta.uid, status=pod.status, finished=True
+            )
+        )
+
     async def _update_pod(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
         # `mirrored_hash` is the hash of a mirror pod's static pod, and "" for any other pod.
@@ -342,14 +363,13 @@ class UpdateHandler:
         if worker is not None:
             await self._registry.tell(worker, PodChanged(pod))
         elif pod.metadata.HasField("deletionTimestamp"):
-            await asyncio.to_thread(PodDirectory.of(self._context.settings.data_dir, pod).remove)
             # The deleted pod does not run here. An earlier session may have ended before it reported that.
-            meta = pod.metadata
-            self._report(
-                wire.PodReport(
-                    namespace=meta.namespace, name=meta.name, uid=uid, status=pod.status, finished=True
+            if self._context.csi is None or not self._context.csi.has_volumes(uid):
+                await self._report_finished(pod)
+            elif uid not in self._unpublishing:
+                self._unpublishing[uid] = asyncio.create_task(
+                    self._unpublish_and_report(pod, self._context.csi)
                 )
-            )
         elif self._initial is not None:
             self._initial.new[uid] = pod
         elif not (was_deferred and self._restore_grace.defer_if_needed(pod)):

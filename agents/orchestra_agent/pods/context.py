@@ -26,6 +26,7 @@ from orchestra_agent.pod_model.spec.environment import NodeFacts
 from orchestra_agent.pod_model.spec.service_variables import LoopbackLookup, no_loopback_addresses
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
@@ -129,6 +130,8 @@ class WorkerContext:
     # The path in /proc by which nsenter can enter the mount namespace of the process that starts containers.
     # It is "" if that process has no mount namespace of its own.
     mount_namespace: str = ""
+    # Mounts the volumes of CSI drivers. With None, a pod with such a volume does not start.
+    csi: CsiLoader | None = None
     # Shows the pods' volumes in the kubelet's folder, for backup tools.
     volume_views: KubeletViews = field(default_factory=KubeletViews)
     # The PersistentVolumes that the node's pods use.

@@ -8,10 +8,11 @@ repetitions itself.
 import os
 from collections import OrderedDict
 from dataclasses import replace
+from typing import TypeAlias
 
 from orchestra.base.clock import Clock
 from orchestra.objects.times import time_from_ns
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 _CACHED_EVENTS_MAX = 1024
@@ -21,6 +22,8 @@ _NAME_MAX = 230
 _COUNT_MAX = 2**31 - 1
 # The limit that the API events.k8s.io/v1 sets for a message.
 _MESSAGE_MAX = 1024
+
+_Involved: TypeAlias = core.Pod | core.Service | storage.PersistentVolumeClaim
 
 
 def _field_of(pod: core.Pod, container: str) -> str:
@@ -41,7 +44,7 @@ class EventCorrelator:
         # By (the object's uid, container, type, reason, message), the oldest first.
         self._cache: OrderedDict[tuple[str, ...], core.Event] = OrderedDict()
 
-    def event(self, about: core.Pod | core.Service | None, event: RecordEvent) -> core.Event:
+    def event(self, about: _Involved | None, event: RecordEvent) -> core.Event:
         """Returns the Event to send. `about` is the involved object, or None for the node itself.
 
         `event` is the request to record it, with its type, reason, message, container name (or ""), and the
@@ -79,13 +82,13 @@ class EventCorrelator:
         node_event.involvedObject.name = self._node
         return node_event
 
-    def _new_event(self, involved: core.Pod | core.Service, event: RecordEvent) -> core.Event:
+    def _new_event(self, involved: _Involved, event: RecordEvent) -> core.Event:
         meta = involved.metadata
         new_event = core.Event(reason=event.reason, message=event.message, type=event.type, count=0)
         new_event.metadata.namespace = meta.namespace
         new_event.metadata.name = f"{meta.name[:_NAME_MAX]}.{os.urandom(8).hex()}"
         reference = new_event.involvedObject
-        reference.kind = "Pod" if isinstance(involved, core.Pod) else "Service"
+        reference.kind = involved.DESCRIPTOR.name
         reference.apiVersion = "v1"
         reference.namespace = meta.namespace
         reference.name = meta.name

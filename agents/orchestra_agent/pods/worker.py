@@ -129,6 +129,7 @@ class PodWorker(Actor[Message]):
                 partial(context.record, pod, "Normal"),
                 context.volume_views,
             ),
+            context.csi,
         )
         self._unsubscribe: Callable[[], None] = lambda: None
         self._images = PodImages(self.uid, self.state, context, self._send_soon)
@@ -152,6 +153,7 @@ class PodWorker(Actor[Message]):
         self._opening: asyncio.Task[None] | None = None
         # Set from the pod's admission until all its containers have started.
         self._start_meter: StartMeter | None = None
+        self._finishing: asyncio.Task[None] | None = None
         # Whether the pod was deleted and is being removed. It then gets no more checkpoints or statuses.
         self._finished = False
         self._checkpoints = CheckpointWriter(context.runtime, pod.metadata.uid)
@@ -474,7 +476,8 @@ class PodWorker(Actor[Message]):
             case instructions.RecordEvent():
                 self._context.reporter.record(self._pod, instruction)
             case instructions.RemovePod():
-                self._spawn(self._finish())
+                # A repeated deletion repeats the instruction.
+                self._finishing = self._finishing or self._spawn(self._finish())
             case _ as never:
                 assert_never(never)
 
@@ -542,6 +545,8 @@ class PodWorker(Actor[Message]):
 
     async def _finish(self) -> None:
         """Removes a deleted pod's files and checkpoint, sends its last status, and ends the worker."""
+        # Until then the pod stays in the API as Terminating, which keeps its claims from being deleted.
+        await self._volumes.wait_until_unpublished()
         self._finished = True
         self._tokens.remove()
         # The layers are in the pod's directory. Two threads that remove one tree may each leave a part of it.

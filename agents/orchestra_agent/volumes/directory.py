@@ -80,6 +80,13 @@ class PodDirectory:
         """The symlink to a volume that outlives the pod."""
         return self.path / "links" / name
 
+    def set_link(self, name: str, path: Path) -> None:
+        """Creates or replaces the symlink to a volume. Raises: OSError."""
+        link = self.link(name)
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.unlink(missing_ok=True)
+        link.symlink_to(path)
+
     def mounts(self, pod: core.Pod) -> Path:
         """Returns the folder below which the pod's NFS exports and block devices are mounted.
 

@@ -1,10 +1,25 @@
 """The error that the node agent raises when it cannot set up a pod's volume, and its text for Events."""
 
+from typing import Final
+
 from orchestra.base.errors import OrchestraError
+
+# This is the kubelet's wording.
+SINGLE_POD_MESSAGE: Final = (
+    "volume uses the ReadWriteOncePod access mode and is already in use by another pod"
+)
 
 
 class VolumeFailure(OrchestraError):
     """A volume cannot be set up, although a retry may succeed. The message goes into the pod's Events."""
+
+
+class PodRejected(OrchestraError):
+    """A pod can never get one of its volumes on this node, and has to fail with this status.reason."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        super().__init__(message)
+        self.reason = reason
 
 
 def describe_error(error: VolumeFailure | OSError) -> str:

@@ -13,6 +13,7 @@ That variable is set on all nodes, so that one manifest works everywhere.
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 from orchestra.pb import core
 from orchestra_agent.node.kubelet_root import KubeletRoot, is_standard
@@ -27,12 +28,12 @@ from orchestra_agent.volumes.sources.host_path import check_shared, check_visibl
 
 # The allowed values of a volumeMount's bindMountOptions.
 _OPTIONS = ("nodev", "noexec", "nosuid")
+_PERSISTENT_SOURCES: Final = ("persistentVolumeClaim", "ephemeral", "nfs", "csi")
 
 
 def is_persistent(volume: core.Volume) -> bool:
-    """Returns whether a volume is backed by a PersistentVolumeClaim, or is an NFS export."""
-    source = volume.volumeSource
-    return source.HasField("persistentVolumeClaim") or source.HasField("ephemeral") or source.HasField("nfs")
+    """Returns whether a volume is backed by a PersistentVolumeClaim, an NFS export or a CSI driver."""
+    return any(volume.volumeSource.HasField(name) for name in _PERSISTENT_SOURCES)
 
 
 def hidden_volume_warnings(
@@ -83,7 +84,8 @@ def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirec
 
     "secrets" and "files" are volumes whose files the agent generates, such as Secrets and ConfigMaps.
     "memory" and "disk" are emptyDirs. "remote" is an NFS export or a block device that is mounted for the
-    pod. "node" is a hostPath, or a PersistentVolume that is a path on the node. "" is an image volume.
+    pod. "node" is a hostPath, a CSI volume, or a PersistentVolume that is a path on the node. "" is an image
+    volume.
     """
     source = volume.volumeSource
     if has_generated_files(source):
@@ -183,11 +185,13 @@ def devices_of(pod: core.Pod, container: core.Container, directory: PodDirectory
     for device in container.volumeDevices:
         if device.name not in volumes:
             raise VolumeFailure(f'volumeDevice "{device.name}" is not a claim of the pod')
-        if volumes[device.name].volumeSource.persistentVolumeClaim.readOnly:
-            # A read-only mount does not stop writes to a device.
+        read_only = volumes[device.name].volumeSource.persistentVolumeClaim.readOnly
+        root = volume_root(volumes[device.name], directory)
+        # A read-only mount does not stop writes to a device. A CSI driver is asked for a read-only device.
+        if read_only and not root.is_relative_to(KubeletRoot.of(directory.data_dir).path):
             raise VolumeFailure(f'volumeDevice "{device.name}": a block device cannot be readOnly')
-        path = str(volume_root(volumes[device.name], directory))
-        found[device.name] = VolumeMount(path, device.devicePath, read_only=False, volume=path, kind="node")
+        path = str(root)
+        found[device.name] = VolumeMount(path, device.devicePath, read_only, volume=path, kind="node")
     return found
 
 

@@ -8,9 +8,9 @@ through an environment variable.
 The task that runs a pod calls `prepare`, has the spawner mount the `tmpfs_volumes`, and calls `populate`.
 While the pod runs it calls `refresh`, and at the end `close` and `release`.
 
-A volume is *persistent* if it is backed by a PersistentVolumeClaim or is an NFS export. A volume has
-*generated* files if it is a configMap, secret, downwardAPI or projected volume. An update swaps these files
-atomically. The *replaced* files stay on disk for a while, because a program may be about to open one.
+A volume is *persistent* if it is backed by a PersistentVolumeClaim an NFS export or a CSI driver. A volume
+has *generated* files if it is a configMap, secret, downwardAPI or projected volume. An update swaps these
+files atomically. The *replaced* files stay on disk for a while, because a program may be about to open one.
 """
 
 import asyncio
@@ -29,6 +29,7 @@ from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.spec.configs import ConfigCache, NotKnownYet
 from orchestra_agent.pod_model.spec.environment import NodeFacts
+from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
@@ -84,7 +85,7 @@ class PodVolumes:
 
     `node` has properties of the node, such as its name and IP address. `configs` has the ConfigMaps and
     Secrets that the master has sent, and `tokens` returns ServiceAccount tokens. `access` is needed only for
-    persistent volumes.
+    persistent volumes, and `csi` only for those of CSI drivers.
 
     `spawner_root` is the path prefix through which the agent sees the spawner's mount namespace. It is "" on
     a node that cannot mount; Secrets are then written to disk.
@@ -99,7 +100,9 @@ class PodVolumes:
         spawner_root: str = "",
         tokens: TokenLookup = no_tokens,
         access: VolumeAccess | None = None,
+        csi: CsiLoader | None = None,
     ) -> None:
+        self._csi = csi
         access = access or VolumeAccess()
         # The node's record of PersistentVolumes, and of the pods that use them.
         self._catalog = access.catalog
@@ -130,7 +133,7 @@ class PodVolumes:
         """Waits until the volumes' sources exist, and creates their directories.
 
         Returns False if `close` is called meanwhile. `report_failure` is called with the text of each new
-        error.
+        error. Raises: PodRejected.
         """
         if not await self._retry_until_success(partial(asyncio.to_thread, self._prepare), report_failure):
             return False
@@ -138,20 +141,39 @@ class PodVolumes:
             return True
         unsubscribe = self._catalog.subscribe(self._changed.set)
         try:
-            return await self._retry_until_success(
+            is_provided = await self._retry_until_success(
                 self._provide_persistent, report_failure, repeat_on_change=False
             )
         finally:
             unsubscribe()
+        if not is_provided or not self._persistent.csi_sources():
+            return is_provided
+        return await self._retry_until_success(self._provide_csi, report_failure, repeat_on_change=False)
+
+    async def _provide_csi(self) -> None:
+        """Has the drivers publish the pod's CSI volumes. Raises: VolumeFailure, NotKnownYet, PodRejected."""
+        if self._csi is None:
+            raise VolumeFailure("this node does not support csi")
+        manager = await self._csi.manager()
+        from orchestra_agent.volumes.csi.pod_links import link_volumes
+
+        link_volumes(manager, self.pod, self._persistent.csi_sources(), self._directory, self._changed.set)
 
     async def _provide_persistent(self) -> None:
         """Sets up the pod's PersistentVolumes and NFS exports. Raises: VolumeFailure, NotKnownYet."""
         # This registers the pod as a user of its claims' volumes.
         self._persistent.acquire(self._node.name)
+        csi_sources = self._persistent.csi_sources()
         try:
             for volume in filter(is_persistent, self.pod.spec.volumes):
                 bound = self._catalog.volume_of(self.pod.metadata.namespace, claim_name(self.pod, volume))
-                timing = OPERATIONS.storage("volume_mount", plugin_of(volume, bound))
+                # `provide` only checks a CSI volume, whose mount is timed in `volumes/csi`.
+                is_csi = volume.name in csi_sources
+                timing = (
+                    contextlib.nullcontext()
+                    if is_csi
+                    else OPERATIONS.storage("volume_mount", plugin_of(volume, bound))
+                )
                 with _errors_with_volume_name(volume), timing:
                     await asyncio.to_thread(self._persistent.provide, volume, fs_group(self.pod))
         finally:
@@ -182,6 +204,11 @@ class PodVolumes:
         if is_running and self._has_persistent:
             # This registers the pod in `_catalog` as a user of those volumes again.
             self._persistent.resume()
+        if self._has_persistent and self._csi is not None:
+            if is_running:
+                self._csi.resume(self.pod)
+            else:
+                self._csi.release(self.pod)
         if is_running and self.pod.spec.volumes:
             self._views.add(self.pod, self._list_views)
         self._is_populated = True
@@ -415,15 +442,25 @@ class PodVolumes:
             pass
 
     async def release(self) -> None:
-        """Unmounts and releases the persistent volumes. Call it once the pod's processes are gone."""
+        """Unmounts and releases the persistent volumes. Call it once the pod's processes are gone.
+
+        It does not wait for CSI drivers, so that a slow one does not keep the pod's resources allocated.
+        """
         await self._views.remove(self.pod.metadata.uid)
         if self._has_persistent:
             try:
                 await asyncio.to_thread(self._persistent.unmount)
             except OSError as error:
                 log.warning("cannot unmount a pod's volume", pod=self.pod.metadata.name, why=error)
+            if self._csi is not None:
+                self._csi.release(self.pod)
             # Records that the pod uses no volumes any more.
             self._catalog.use(self.pod.metadata.uid, volumes=set())
+
+    async def wait_until_unpublished(self) -> None:
+        """Waits until the CSI drivers have unpublished the volumes. Call it after `release`."""
+        if self._has_persistent and self._csi is not None:
+            await self._csi.wait_until_unpublished(self.pod.metadata.uid)
 
 
 @contextlib.contextmanager

@@ -11,6 +11,7 @@ The *spawner* is the process on a node that starts the containers, and outlives 
 """
 
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Final
 
 from orchestra.aio.rpc.contract import CallError
@@ -36,10 +37,11 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 from orchestra.control.controllers.published_ports.loader import ReportHandler
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
+from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.events import Recorder
-from orchestra.store.informer import Informer
+from orchestra.store.informer import BY_NODE, Informer
 
 log = get_logger("agents")
 
@@ -160,7 +162,13 @@ class Inbox:
             node_object = self.nodes.get("", node)
             uid = "" if node_object is None else node_object.metadata.uid
             record_events(
-                self.recorder, node, uid, message.event_report, self._is_own_pod(node), owner_of_address
+                self.recorder,
+                node,
+                uid,
+                message.event_report,
+                self._is_own_pod(node),
+                partial(self._is_own_claim, node),
+                owner_of_address,
             )
         else:
             log.warning("unknown message from an agent", node=node, kind=kind)
@@ -224,6 +232,11 @@ class Inbox:
         # This records `endpoints_version`, and returns the terminating pods to which no node routes any more.
         drained_pods = self.drain_notifier.drains.applied(session.node, endpoints_version)
         self.drain_notifier.notify(drained_pods)
+
+    def _is_own_claim(self, node: str, namespace: str, name: str) -> bool:
+        """Whether a pod of the node uses the PersistentVolumeClaim."""
+        pods = self.feed.pods.by_index(BY_NODE, node)
+        return any(pod.metadata.namespace == namespace and name in claim_names(pod) for pod in pods)
 
     def _is_own_pod(self, node: str) -> Callable[[str, str], bool]:
         """Returns a function that checks whether a pod is bound to the node. An unknown pod passes."""

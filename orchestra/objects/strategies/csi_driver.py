@@ -24,10 +24,6 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
     """The strategy for CSIDrivers. attachRequired and volumeLifecycleModes are immutable."""
 
     update_requires_resource_version = True
-    # Each create and update returns this warning to the client.
-    no_effect_warning = (
-        "Orchestra stores CSIDrivers, but its nodes call no driver: a pod with a CSI volume cannot start"
-    )
     columns = (
         "NAME",
         "ATTACHREQUIRED",

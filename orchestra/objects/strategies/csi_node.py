@@ -16,13 +16,11 @@ _NODE_ID_LENGTH_MAX = 256
 
 
 class CsiNodeStrategy(Strategy[storage.CSINode]):
-    """The strategy for CSINodes. An update may add and remove drivers, but not modify an existing one."""
+    """The strategy for CSINodes. An update may add and remove drivers, and change their `allocatable`."""
 
     update_requires_resource_version = True
     # Objects of this kind have no metadata.generation.
     has_generation = False
-    # Each create and update returns this warning to the client.
-    no_effect_warning = "Orchestra stores CSINodes, but its nodes call no CSI driver"
     columns = ("NAME", "DRIVERS", "AGE")
     # The descriptions of the fields, for `orchestra explain`.
     docs = CSI_DOCS
@@ -54,9 +52,17 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
 
         before = {driver.name: driver for driver in old.spec.drivers}
         for driver in new.spec.drivers:
+            # A node updates `allocatable` if the CSIDriver has nodeAllocatableUpdatePeriodSeconds.
+            old_driver = before.get(driver.name, driver)
+            expected = storage.CSINodeDriver(
+                name=driver.name,
+                nodeID=old_driver.nodeID,
+                topologyKeys=old_driver.topologyKeys,
+                allocatable=driver.allocatable if driver.HasField("allocatable") else None,
+            )
             # Unlike `==`, `same` treats an unset field as equal to its zero value, such as "". It does so
             # only for fields that are not pointers in Kubernetes' Go types.
-            if not same(driver, before.get(driver.name, driver)):
+            if not same(driver, expected):
                 errors.immutable("spec.drivers", driver)
 
     def table_row(self, obj: storage.CSINode, now_ns: int) -> list[str]:

@@ -66,8 +66,8 @@ DOCS = {
 }
 _UNSET = "<unset>"
 _MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"
-# The types of volume that Orchestra's nodes can mount. Others, such as csi, are accepted with a warning.
-_MOUNTABLE_TYPES = ("hostPath", "local", "nfs")
+# The types of volume that Orchestra's nodes can mount. Others, such as iscsi, are accepted with a warning.
+_MOUNTABLE_TYPES = ("csi", "hostPath", "local", "nfs")
 
 
 class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):

@@ -48,8 +48,8 @@ def test_containers(container, said):
 @pytest.mark.parametrize(
     ("volume", "said"),
     [
-        ({"csi": {"driver": "c"}},
-         "spec.volumes[0].csi: no node provides such volumes: a pod that mounts it cannot start"),
+        ({"flexVolume": {"driver": "c"}},
+         "spec.volumes[0].flexVolume: no node provides such volumes: a pod that mounts it cannot start"),
         ({"emptyDir": {"medium": "memory"}},
          'spec.volumes[0].emptyDir.medium: no node has the medium "memory": leave it out, or use Memory'),
         ({"projected": {"sources": [{"podCertificate": {"keyPath": "t"}}]}},

@@ -47,6 +47,7 @@ class AgentOutbox:
         self._events: deque[core.Event] = deque(maxlen=_EVENTS_MAX)
         self._node: wire.NodeReport | None = None
         self._disks: wire.DiskReport | None = None
+        self._volumes_in_use: wire.VolumesInUse | None = None
         # During a shutdown of the machine: its deadline by the event loop's clock, and how many of the
         # seconds until then are reserved for critical pods.
         self._shutdown: tuple[float, float] | None = None
@@ -149,6 +150,11 @@ class AgentOutbox:
         self._disks = report
         self._changed.set()
 
+    def report_volumes_in_use(self, report: wire.VolumesInUse) -> None:
+        """Queues the list of attached CSI volumes that the node uses, in place of an older unsent one."""
+        self._volumes_in_use = report
+        self._changed.set()
+
     def report_proxy(self, report: bytes) -> None:
         """Queues the state of the ingress proxy, an encoded ProxyReport, in place of an older one."""
         self._proxy = report
@@ -196,6 +202,7 @@ class AgentOutbox:
         self._services_to_wake.clear()
         self._idle.clear()
         self._node = None
+        self._volumes_in_use = None
         self._shutdown_sent = self._proxy_sent = self._published_ports_sent = False
 
     async def wait_for_more(self, *, closing: bool) -> None:
@@ -224,6 +231,9 @@ class AgentOutbox:
         node, self._node = self._node, None
         if node is not None:
             await write(wire.AgentMessage(node_report=node))
+        in_use, self._volumes_in_use = self._volumes_in_use, None
+        if in_use is not None:
+            await write(wire.AgentMessage(volumes_in_use=in_use))
         disks, self._disks = self._disks, None
         if disks is not None:
             await write(wire.AgentMessage(disk_report=disks))

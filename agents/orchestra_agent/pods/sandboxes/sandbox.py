@@ -36,6 +36,7 @@ from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.runtime.contract import ResourceLimits, RuntimeFailure, RuntimeLost, SandboxSpec
 from orchestra_agent.runtime.spawner.isolation import id_ranges
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.failures import PodRejected
 from orchestra_agent.volumes.pod_volumes import PodVolumes
 
 log = get_logger("agent.pod")
@@ -92,6 +93,8 @@ class PodSandbox:
                 await self._send(events.SandboxOpened())
         except (RuntimeLost, MailboxClosed):
             raise
+        except PodRejected as rejection:
+            await self._send(events.PodFailed(rejection.reason, str(rejection)))
         except Exception as error:  # noqa: BLE001 - the state machine reports any failure and retries
             log.warning("a pod's sandbox could not be made", pod=self._title(), why=error)
             await self._send(events.SandboxFailed(str(error) or type(error).__name__))

@@ -36,6 +36,11 @@ class VolumeCatalog:
         self.volumes: dict[str, storage.PersistentVolume] = {}
         # The claims, by namespace and name.
         self.claims: dict[tuple[str, str], storage.PersistentVolumeClaim] = {}
+        # The cluster's CSIDrivers and this node's VolumeAttachments, by name.
+        self.csi_drivers: dict[str, storage.CSIDriver] = {}
+        self.attachments: dict[str, storage.VolumeAttachment] = {}
+        # The id of the newest list of volumes in use that the master has stored. See `volumes/csi/in_use.py`.
+        self.volumes_in_use_stored = 0
         # True once a master has sent its complete list. Until then the objects may be those saved by `dump`.
         self.is_current = False
         # The error that keeps the node from provisioning or erasing a volume, by the volume's name.
@@ -126,35 +131,57 @@ class VolumeCatalog:
         if orders.synced:
             self.volumes = target.volumes
             self.claims = target.claims
+            self.csi_drivers = target.csi_drivers
+            self.attachments = target.attachments
+            self.volumes_in_use_stored = target.volumes_in_use_stored
             self._initial_list = None
             self.is_current = True
         if orders.synced or (has_changed and target is self):
             self._notify()
 
     def _apply_update(self, order: wire.Order) -> bool:
-        """Applies one update, and returns whether it was about a volume or a claim."""
+        """Applies one update, and returns whether it concerned the catalog."""
+        field = order.object.WhichOneof("object")
         # The objects are copied, because a reference to a part of a message keeps all of it in memory.
-        if order.object.HasField("persistent_volume"):
+        if field == "persistent_volume":
             volume = storage.PersistentVolume()
             volume.CopyFrom(order.object.persistent_volume)
             self.volumes[volume.metadata.name] = volume
             if order.removed:
                 del self.volumes[volume.metadata.name]
-        elif order.object.HasField("persistent_volume_claim"):
+        elif field == "persistent_volume_claim":
             claim = storage.PersistentVolumeClaim()
             claim.CopyFrom(order.object.persistent_volume_claim)
             key = claim.metadata.namespace, claim.metadata.name
             self.claims[key] = claim
             if order.removed:
                 del self.claims[key]
+        elif field == "csi_driver":
+            driver = storage.CSIDriver.FromString(order.object.csi_driver)
+            self.csi_drivers[driver.metadata.name] = driver
+            if order.removed:
+                del self.csi_drivers[driver.metadata.name]
+        elif field == "volume_attachment":
+            attachment = storage.VolumeAttachment.FromString(order.object.volume_attachment)
+            self.attachments[attachment.metadata.name] = attachment
+            if order.removed:
+                del self.attachments[attachment.metadata.name]
+        elif field == "volumes_in_use_stored":
+            self.volumes_in_use_stored = order.object.volumes_in_use_stored
         else:
             return False
         return True
 
     def dump(self) -> bytes:
-        """Serializes the volumes and claims as a batch for `handle`, to be saved on the node's disk."""
+        """Serializes the objects as a batch for `handle`, to be saved on the node's disk.
+
+        VolumeAttachments are left out, because a volume may be detached while the node is down.
+        """
         objects = [wire.OrderedObject(persistent_volume=volume) for volume in self.volumes.values()]
         objects += [wire.OrderedObject(persistent_volume_claim=claim) for claim in self.claims.values()]
+        objects += [
+            wire.OrderedObject(csi_driver=each.SerializeToString()) for each in self.csi_drivers.values()
+        ]
         orders = wire.Orders(orders=[wire.Order(object=each) for each in objects])
         return orders.SerializeToString(deterministic=True)
 

@@ -20,7 +20,7 @@ from orchestra.objects import volumes
 from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.failures import SINGLE_POD_MESSAGE, VolumeFailure
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
@@ -69,7 +69,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
     other_users = catalog.users(volume.metadata.name) - {pod.metadata.uid}
     if "ReadWriteOncePod" in claim.spec.accessModes and other_users:
-        raise VolumeFailure(f"{title} is ReadWriteOncePod, and another pod uses it")
+        raise VolumeFailure(f"{title}: {SINGLE_POD_MESSAGE}")
     # Whether Orchestra's built-in provisioner has created the volume, as a folder on one node.
     if volumes.is_provisioned(volume):
         if volumes.node_of(volume) != node:
@@ -123,6 +123,17 @@ class PersistentVolumes:
         with contextlib.suppress(FileNotFoundError):
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 
+    def csi_sources(self) -> dict[str, core.Volume | storage.PersistentVolume]:
+        """Returns the inline CSI volumes and the acquired CSI PersistentVolumes, by name in the pod."""
+        sources: dict[str, core.Volume | storage.PersistentVolume] = {}
+        for volume in self._pod.spec.volumes:
+            bound = self._bound.get(volumes.claim_name(self._pod, volume))
+            if volume.volumeSource.HasField("csi"):
+                sources[volume.name] = volume
+            elif bound is not None and bound.spec.persistentVolumeSource.HasField("csi"):
+                sources[volume.name] = bound
+        return sources
+
     def record_format_events(self) -> None:
         """Records an event for each device that `provide` has formatted."""
         while self._formatted:
@@ -131,10 +142,12 @@ class PersistentVolumes:
             )
 
     def provide(self, pod_volume: core.Volume, group: int) -> None:
-        """Makes a volume ready, and links it into the pod's directory.
+        """Makes a volume ready, and links it into the pod's directory. A CSI volume is only checked.
 
         `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
         """
+        if pod_volume.volumeSource.HasField("csi"):
+            return
         if pod_volume.volumeSource.HasField("nfs"):
             volume = storage.PersistentVolume()
             volume.spec.persistentVolumeSource.nfs.CopyFrom(pod_volume.volumeSource.nfs)
@@ -142,6 +155,8 @@ class PersistentVolumes:
             volume = self._bound[volumes.claim_name(self._pod, pod_volume)]
             (self._directory.used / volume.metadata.name).mkdir(parents=True, exist_ok=True)
         _check_mode(self._pod, pod_volume.name, volume.spec.volumeMode)
+        if volume.spec.persistentVolumeSource.HasField("csi"):
+            return
         path = self._path(volume, pod_volume.name)
         is_writable = (
             not pod_volume.volumeSource.persistentVolumeClaim.readOnly
@@ -157,10 +172,7 @@ class PersistentVolumes:
             is_spawner_mount = path.parent == self._directory.mounts(self._pod)
             prefix = self._spawner_root if is_spawner_mount else ""
             apply_fs_group(Path(f"{prefix}{path}"), group, skip_if_top_matches=on_root_mismatch)
-        link = self._directory.link(pod_volume.name)
-        link.parent.mkdir(parents=True, exist_ok=True)
-        link.unlink(missing_ok=True)
-        link.symlink_to(path)
+        self._directory.set_link(pod_volume.name, path)
 
     def _path(self, volume: storage.PersistentVolume, name: str) -> Path:
         """Returns the volume's directory or block device. It first mounts the volume if that is needed.
@@ -180,7 +192,7 @@ class PersistentVolumes:
             path = Path("/", source.local.path)
         else:
             kind = source.ListFields()[0][0].name
-            raise VolumeFailure(f"this node does not support {kind}: use local, hostPath or nfs")
+            raise VolumeFailure(f"this node does not support {kind}: use local, hostPath, nfs or csi")
         is_device = stat.S_ISBLK(path.stat().st_mode)
         if volume.spec.volumeMode == "Block":
             if not is_device:
@@ -234,5 +246,6 @@ def _check_mode(pod: core.Pod, name: str, mode: str) -> None:
     for container in (*pod.spec.initContainers, *pod.spec.containers):
         if any(each.name == name for each in getattr(container, wrong)):
             raise VolumeFailure(
-                f"its volumeMode is {mode or 'Filesystem'}: name it in {right}, not in {wrong}"
+                f"volume {name} has volumeMode {mode or 'Filesystem'}, but is specified in {wrong}: "
+                f"name it in {right}"
             )

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject, kind_for
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD, SERVICE, ApiObject, kind_for
 from orchestra.objects.traffic.drops import POLICY_DROPPED_REASON, with_peer_name
 from orchestra.objects.traffic.peers import TrafficEndpoint
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra.store.events import Recorder
 
 log = get_logger("agents")
@@ -27,13 +27,14 @@ def record_events(
     node_uid: str,
     report: agent.EventReport,
     is_own_pod: Callable[[str, str], bool],
+    is_own_claim: Callable[[str, str], bool],
     owner_of_address: Callable[[str], TrafficEndpoint | None],
 ) -> None:
-    """Records an agent's events about its own pods, its own node or any Service; others are ignored.
+    """Records an agent's events about its pods, their claims, its node or any Service; others are ignored.
 
-    `is_own_pod` takes a pod's namespace and name. `owner_of_address` looks up which pod or node has an IP
-    address. An event about packets that a NetworkPolicy has dropped mentions only the remote IP address, so
-    `with_peer_name` adds the name of that pod or node to the message.
+    `is_own_pod` and `is_own_claim` take a namespace and a name. `owner_of_address` looks up which pod or node
+    has an IP address. An event about packets that a NetworkPolicy has dropped mentions only the remote IP
+    address, so `with_peer_name` adds the name of that pod or node to the message.
     """
     for event in report.events[:EVENTS_MAX]:
         involved = event.involvedObject
@@ -41,6 +42,9 @@ def record_events(
         # `subject` is an otherwise empty object that only names the event's object for the recorder.
         if kind is POD and is_own_pod(involved.namespace, involved.name):
             subject: ApiObject = core.Pod()
+            subject.metadata.namespace = involved.namespace
+        elif kind is PERSISTENT_VOLUME_CLAIM and is_own_claim(involved.namespace, involved.name):
+            subject = storage.PersistentVolumeClaim()
             subject.metadata.namespace = involved.namespace
         elif kind is NODE and involved.name == node:
             subject = core.Node()

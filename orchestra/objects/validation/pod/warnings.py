@@ -30,6 +30,7 @@ from orchestra.pb import core, meta
 _BYTE_RESOURCES = ("memory", "ephemeral-storage", "storage")
 # The volume types, projection sources and emptyDir media that Orchestra's nodes support.
 _SUPPORTED_VOLUMES = (
+    "csi",
     "emptyDir",
     "hostPath",
     "configMap",

@@ -10,7 +10,7 @@ or None for a create. `existing` is `old` with an assertion that it is not None.
 as Kubernetes would: for example, `workingDir: ""` equals an unset `workingDir`.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.objects import kinds
@@ -22,7 +22,7 @@ from orchestra.objects.names import is_restricted_node_label
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.service_accounts import account_of, projected_tokens
 from orchestra.objects.pods.static_pods import MIRROR, mirrored_hash
-from orchestra.objects.volumes import claim_names
+from orchestra.objects.volumes import are_bound, claim_names
 from orchestra.pb import core
 from orchestra.security.auth.model import NODE_PREFIX, Attributes
 from orchestra.security.auth.node_authorizer import NODE_LEASE_NAMESPACE
@@ -60,11 +60,36 @@ def is_bound(cache: Callable[[Kind], Informer[Any]], node: str, attributes: Attr
         name = volume.spec.claimRef.name
     # A node writes its mirror pods itself, so their references must not give it access to anything.
     # `mirrored_hash` returns a pod's mirror annotation, or "" if it is no mirror pod.
-    pods = cache(kinds.POD).by_index(BY_NODE, node)
-    return any(
-        pod.metadata.namespace == namespace and not mirrored_hash(pod) and _uses(pod, kind, name)
-        for pod in pods
-    )
+    pods = [pod for pod in cache(kinds.POD).by_index(BY_NODE, node) if not mirrored_hash(pod)]
+    if any(pod.metadata.namespace == namespace and _uses(pod, kind, name) for pod in pods):
+        return True
+    return kind is kinds.SECRET and any((namespace, name) in _csi_secrets(cache, pod) for pod in pods)
+
+
+def _csi_secrets(cache: Callable[[Kind], Informer[Any]], pod: core.Pod) -> Iterator[tuple[str, str]]:
+    """Yields the namespace and the name of each Secret that a node passes to the drivers of a pod's volumes.
+
+    The Secrets for a driver's controller are not among them.
+    """
+    namespace = pod.metadata.namespace
+    for volume in pod.spec.volumes:
+        if name := volume.volumeSource.csi.nodePublishSecretRef.name:
+            yield namespace, name
+    for claim_name in claim_names(pod):
+        # Both caches are started at once, because the authorizer waits only once for new caches to fill.
+        volumes = cache(kinds.PERSISTENT_VOLUME)
+        claim = cache(kinds.PERSISTENT_VOLUME_CLAIM).get(namespace, claim_name)
+        bound = None if claim is None else volumes.get("", claim.spec.volumeName)
+        # A claim may name any volume. It is bound only if the volume names it too.
+        if claim is not None and bound is not None and are_bound(claim, bound):
+            source = bound.spec.persistentVolumeSource.csi
+            for secret in (
+                source.nodeStageSecretRef,
+                source.nodePublishSecretRef,
+                source.nodeExpandSecretRef,
+            ):
+                if secret.name:
+                    yield secret.namespace, secret.name
 
 
 def _uses(pod: core.Pod, kind: Kind, name: str) -> bool:

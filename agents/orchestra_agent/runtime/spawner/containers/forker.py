@@ -342,7 +342,7 @@ class Forker(Serializable):
         if not security or security["privileged"]:
             return
         group = cgroups.group_of(config["container"])
-        rules = device_rules.rules_of(security["devices"], config["mounts"])
+        rules = device_rules.rules_of(security["devices"], config["mounts"], config["agent"])
         if config["docker"] is not None:
             rules += config["docker"]["device_rules"]
         if config["edits"] is not None:

@@ -41,6 +41,9 @@ DEFAULT: tuple[Rule, ...] = (
 # The major numbers of the memory devices, terminals and "misc" devices. Each covers unrelated devices,
 # such as /dev/null and /dev/mem, so no rule may allow all of its minor numbers.
 _SHARED_MAJORS = (1, 4, 5, 10)
+# Parts of the paths at which CSI drivers publish block devices, and file systems.
+_CSI_DEVICES = "/plugins/kubernetes.io/csi/volumeDevices/publish/"
+_CSI_FOLDERS = "/volumes/kubernetes.io~csi/"
 
 # The values of BPF_DEVCG_DEV_* and BPF_DEVCG_ACC_*.
 _TYPES = {"b": 1, "c": 2}
@@ -58,14 +61,20 @@ _EXIT = 0x95
 _RESULT, _CONTEXT, _TYPE, _ACCESS, _MAJOR, _MINOR = range(6)
 
 
-def rules_of(devices: Sequence[str], mounts: Sequence[MountRow]) -> list[Rule]:
-    """Returns the default rules, and rules for the device paths and the volume mounts of a container."""
+def rules_of(devices: Sequence[str], mounts: Sequence[MountRow], agent_proc: str) -> list[Rule]:
+    """Returns the default rules, and rules for the device paths and the volume mounts of a container.
+
+    `agent_proc` is the agent's directory in /proc, or "" if this process may not look at the agent's mounts.
+    """
     rules = list(DEFAULT)
     for path in devices:
         rules += _rules_for(path, "rwm")
     # A MountRow is a tuple that describes one volume mount.
     for source, _target, read_only, volume, *_ in mounts:
-        if gives_devices(source, volume):
+        if agent_proc and _CSI_DEVICES in volume:
+            # The driver's mount reaches the agent's mount namespace, but not always the spawner's.
+            rules += _rules_for(f"{agent_proc}/root{source}", "rm" if read_only else "rwm")
+        elif gives_devices(source, volume):
             rules += _rules_for(source, "rm" if read_only else "rwm")
     return list(dict.fromkeys(rules))
 
@@ -91,6 +100,9 @@ def gives_devices(source: str, volume: str) -> bool:
     - False for a directory elsewhere, and for a subPath in it. A pod could create a device file for one of
       the node's disks there, and so gain access to that disk.
     """
+    if _CSI_FOLDERS in volume:
+        # Looking at this directory would block the spawner while the volume's server does not answer.
+        return False
     is_device_volume = _is_in_dev(volume) and os.path.realpath(source) != "/dev"
     return is_device_volume or (source == volume and not os.path.isdir(source))
 

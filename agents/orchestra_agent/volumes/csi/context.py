@@ -1,0 +1,100 @@
+"""The state and the helpers that all tasks of the CSI code share."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from orchestra.base.errors import ApiError
+from orchestra.objects.volumes.csi import PLUGIN
+from orchestra.pb import core
+from orchestra_agent.node.operations import OPERATIONS
+from orchestra_agent.volumes.csi import records
+from orchestra_agent.volumes.csi.contract import CsiDependencies
+from orchestra_agent.volumes.csi.driver import Driver, not_registered
+from orchestra_agent.volumes.csi.in_use import VolumesInUse
+from orchestra_agent.volumes.csi.specs import Target, VolumeSpec, inline_spec, persistent_spec
+from orchestra_agent.volumes.csi.state import NodeVolume
+from orchestra_agent.volumes.failures import VolumeFailure, describe_error
+
+# The first and the longest delay before a failed operation is repeated. The kubelet waits up to two minutes.
+RETRY_MS: Final = (250, 30_000)
+
+
+class CsiContext:
+    """The registered drivers, the volumes in use, and the signal on which all tasks wait."""
+
+    def __init__(self, agent: CsiDependencies) -> None:
+        self.agent = agent
+        self.catalog = agent.catalog
+        # By name.
+        self.drivers: dict[str, Driver] = {}
+        self.in_use = VolumesInUse(agent.send_volumes_in_use)
+        # Set and replaced by each `notify`.
+        self._changed = asyncio.Event()
+
+    def notify(self) -> None:
+        """Wakes all callers of `wait_until`. Call it after changing a driver, a volume or the catalog."""
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+    async def wait_until(self, predicate: Callable[[], object], seconds: float | None = None) -> bool:
+        """Waits until `predicate` holds. Returns False if `seconds` pass first."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while not predicate():
+                    await self._changed.wait()
+                return True
+        return False
+
+    async def wait_for_other_driver(self, name: str, tried: Driver | None, seconds: float) -> None:
+        """Waits for `seconds` after a failed call, or until the driver registers again."""
+        await self.wait_until(lambda: self.drivers.get(name, tried) is not tried, seconds)
+
+    def driver(self, name: str) -> Driver:
+        """Returns a registered driver. Raises: VolumeFailure."""
+        if name not in self.drivers:
+            raise VolumeFailure(not_registered(name))
+        return self.drivers[name]
+
+    def spec_of(self, volume: NodeVolume, target: Target, pod: core.Pod) -> VolumeSpec | None:
+        """Returns the current settings of a publication, or None if the catalog lacks its volume."""
+        if target.is_inline:
+            specs = [inline_spec(pod, each) for each in pod.spec.volumes if each.name == target.name]
+        elif target.name in self.catalog.volumes:
+            specs = [persistent_spec(pod, self.catalog.volumes[target.name])]
+        else:
+            specs = []
+        # A PersistentVolume may have been replaced by another one with the same name.
+        wanted = target, volume.driver, volume.handle
+        return next((each for each in specs if (each.target, each.driver, each.handle) == wanted), None)
+
+    async def save(self, volume: NodeVolume) -> None:
+        """Writes a volume's record if it has changed. The caller holds the volume's lock. Raises: OSError."""
+        content = records.encode(volume, is_in_use=volume.name in self.in_use)
+        if content != volume.saved_record:
+            await asyncio.to_thread(records.write, self.agent.records_folder, volume.name, content)
+            volume.saved_record = content
+
+
+@contextlib.contextmanager
+def operation(name: str, volume: str) -> Iterator[None]:
+    """Turns an error in the `with` block into a VolumeFailure with the kubelet's wording.
+
+    `name` is the kubelet's name for the operation, such as MountVolume.SetUp.
+    """
+    try:
+        yield
+    except (VolumeFailure, OSError, ApiError) as error:
+        why = str(error) if isinstance(error, ApiError) else describe_error(error)
+        raise VolumeFailure(failure_message(name, volume, why)) from error
+
+
+def timed(operation_name: str, volume: NodeVolume) -> contextlib.AbstractContextManager[None]:
+    """Adds the `with` block to storage_operation_duration_seconds, under the kubelet's name for it."""
+    return OPERATIONS.storage(operation_name, f"{PLUGIN}:{volume.driver}")
+
+
+def failure_message(operation_name: str, volume: str, why: str) -> str:
+    """Returns the text of an Event about a failed operation."""
+    return f'{operation_name} failed for volume "{volume}": {why}'
