@@ -133,6 +133,7 @@ NAMES = [
     "cert-manager",
     "device-plugins",
     "conformance-suite",
+    "csi-sidecars",
     "gateway-api",
     "gateway-suite",
 ]
@@ -146,6 +147,7 @@ _NOT_FOR_TESTS = (
     "device-plugins",
     "conformance-images",
     "conformance-suite",
+    "csi-sidecars",
     "coredns",
     "invalid-packets",
     "monitoring",

@@ -111,6 +111,33 @@ def _gateway_suite() -> None:
     make_once(folder.name, _GATEWAY_SUITE.iterdir(), build)
 
 
+def _csi_sidecars() -> None:
+    """Builds the sidecars of CSI drivers and the snapshot controller, and copies the controller's manifests.
+
+    It also builds Kubernetes' sample device plugin, which one spec of `./scripts/conformance --dra` runs.
+    """
+    module = ROOT / "scripts/official/csi_programs"
+    folder = TOOLS / "csi-sidecars"
+    snapshotter = "github.com/kubernetes-csi/external-snapshotter"
+    manifests = {
+        "snapshot-crds": (f"{snapshotter}/client/v8", "config/crd"),
+        "snapshot-controller-manifests": (f"{snapshotter}/v8", "deploy/kubernetes/snapshot-controller"),
+    }
+
+    def build() -> None:
+        provide("go")
+        say("building the CSI sidecars (once; after the conformance suite, it takes about two minutes of a core)")
+        flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/")
+        _go(module, "build", *flags, "tool")
+        _go(module.with_name("suite"), "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")
+        for name, (source_module, path) in manifests.items():
+            source = run("go", "list", "-m", "-f", "{{.Dir}}", source_module, cwd=module).splitlines()[-1]
+            shutil.rmtree(folder / name, ignore_errors=True)
+            run("cp", "-R", "--no-preserve=mode", Path(source, path), folder / name)
+
+    make_once(folder.name, module.iterdir(), build)
+
+
 def _cert_manager() -> None:
     """Builds cert-manager's programs, and puts its chart together as its own Makefile does."""
     module = EXTERNAL_TOOLS / "cert_manager"
@@ -212,6 +239,7 @@ def _monitoring() -> None:
 STEPS = {
     "monitoring": _monitoring,
     "conformance-suite": _conformance_suite,
+    "csi-sidecars": _csi_sidecars,
     "gateway-api": _gateway_api,
     "gateway-suite": _gateway_suite,
     "cert-manager": _cert_manager,

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from scripts.official import beyond, gateway, images, results, virtual_nodes
 from scripts.official.cluster import NODES, POOL, NotStarted, cluster
+from scripts.official.drivers import run as drivers
 from scripts.official.images import SUITE
 from scripts.programs import search_path
 
@@ -59,18 +60,25 @@ def _options() -> argparse.Namespace:
     for flag, (what, labels) in _OTHER_SPECS.items():
         text = f"run {what} in place of the conformance specs"
         parser.add_argument(flag, dest="labels", action="store_const", const=labels, help=text)
+    for name, what in (("csi", "CSI drivers"), ("dra", "dynamic resource allocation")):
+        text = f"run the specs of {what} in place of the conformance specs"
+        parser.add_argument(f"--{name}", dest="drivers", action="store_const", const=name, help=text)
+    parser.add_argument(
+        "--spec-minutes", type=float, default=15, help="for one spec of --csi or --dra (default: %(default)s)"
+    )
     parser.add_argument(
         "--procs",
         type=int,
         default=12,
-        help="specs at a time (default: 12; 5 with --autoscaling, 20 with --beyond, 4 with --vm)",
+        help="specs at a time (default: 12; 5 with --autoscaling, 20 with --beyond, 6 with --csi or --dra, "
+        "4 with --vm)",
     )
     parser.add_argument(
         "--minutes",
         type=float,
         default=25,
         help="for the parallel specs, and again for the serial ones (default: 25; 60 with --autoscaling, 40 with --beyond, "
-        "120 with --vm)",
+        "120 with --csi, --dra or --vm)",
     )
     parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
     parser.add_argument(
@@ -84,11 +92,16 @@ def _options() -> argparse.Namespace:
     elif parser.parse_args().labels == beyond.LABELS:
         # Many of these specs wait for minutes by design.
         parser.set_defaults(procs=20, minutes=40)
+    if parser.parse_args().drivers:
+        # Each of these specs starts a driver of its own.
+        parser.set_defaults(procs=6, minutes=120)
     if parser.parse_args().vm:
         parser.set_defaults(procs=4, minutes=120)
     options = parser.parse_args()
     if options.vm and options.gateway:
         parser.error("--vm does not go with --gateway")
+    if options.drivers and (options.gateway or options.network_policies or options.labels != "Conformance"):
+        parser.error(f"--{options.drivers} does not go with another choice of specs")
     if options.resume and not options.logs:
         parser.error("--resume needs the --logs of the earlier run")
     return options
@@ -152,6 +165,8 @@ def _cluster_for(options: argparse.Namespace, work: Path, logs: Path) -> Abstrac
     start = partial(virtual_nodes.cluster, options.vm) if options.vm else cluster
     if options.gateway:
         return cluster(work, logs, options.masters, gateway.provide, f"--load-balancer-pool={POOL}")
+    if options.drivers:
+        return drivers.cluster(start, options, work, logs)
     if options.labels == beyond.LABELS:
         return start(
             work,
@@ -177,7 +192,8 @@ def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
         if options.gateway:
             chosen = options.focus, options.skip, options.minutes
             return max(gateway.run(place, *chosen) for place in (logs, *places))
-        return max(_run_suite(options, place) for place in (logs, *places))
+        run_specs = drivers.run_specs if options.drivers else _run_suite
+        return max(run_specs(options, place) for place in (logs, *places))
 
 
 def _run_suite(options: argparse.Namespace, logs: Path) -> int:

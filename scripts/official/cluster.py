@@ -152,6 +152,8 @@ def _start_node(
         "--registries",
         work / "registries.yaml",
         "--stop-pods",
+        # Specs that run commands on a node look for pods' volumes there. Each node has its own /var/lib.
+        "--kubelet-dir=/var/lib/kubelet",
         # Specs of the scheduler and of traffic distribution skip themselves without several zones.
         f"--labels=topology.kubernetes.io/zone=zone-{(number - 1) % _ZONES + 1}",
     )

@@ -110,15 +110,16 @@ class Maker:
 
 def provide(registry: str) -> None:
     """Pushes all images to the registry that serves STORAGE, unless it has them from the same sources."""
-    _provide(registry, STORAGE)
+    provide_to(registry, STORAGE)
 
 
 def provide_beyond(registry: str) -> None:
     """Does the same for BEYOND_STORAGE, and adds what the specs of `--beyond` need."""
-    _provide(registry, BEYOND_STORAGE, _beyond)
+    provide_to(registry, BEYOND_STORAGE, _beyond)
 
 
-def _provide(registry: str, storage: Path, *further: Callable[[Maker], None]) -> None:
+def provide_to(registry: str, storage: Path, *further: Callable[[Maker], None]) -> None:
+    """Does the same for any folder. Each function of `further` adds images."""
     stamp = storage / "stamp"
     digest = hashlib.sha256(
         Path(__file__).read_bytes() + SUITE.with_suffix(".stamp").read_bytes()

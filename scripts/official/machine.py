@@ -1,7 +1,7 @@
 """Runs a node's agent as if on a machine of its own: `python -m scripts.official.machine NAME DISK COMMAND...`
 
 `cluster.py` starts it in the node's network namespace. The node gets its own host name, process 1, /tmp, /var/lib,
-/var/log and /mnt, whose files are kept in the folder DISK. Some specs enter the mount namespace of the node's
+/var/log, /mnt and /run/cdi, whose files are kept in the folder DISK. Some specs enter the mount namespace of the node's
 process 1 and mount things there, which must not be process 1 of the real machine.
 """
 
@@ -15,7 +15,7 @@ from pathlib import Path
 from orchestra_agent.runtime.spawner.linux import syscalls
 from scripts.programs import ROOT
 
-_OWN_FOLDERS = (Path("/tmp"), Path("/var/lib"), Path("/var/log"), Path("/mnt"))
+_OWN_FOLDERS = (Path("/tmp"), Path("/var/lib"), Path("/var/log"), Path("/mnt"), Path("/run/cdi"))
 
 
 def _supervise(run_child: Callable[[], int]) -> int:
@@ -38,6 +38,7 @@ def _mount_own_folders(disk: Path) -> None:
     disk.mkdir(exist_ok=True)
     opened = Path(f"/proc/self/fd/{os.open(disk, os.O_PATH)}")
     for folder in _OWN_FOLDERS:
+        folder.mkdir(exist_ok=True)
         own = opened / folder.name
         own.mkdir(exist_ok=True)
         own.chmod(folder.stat().st_mode)

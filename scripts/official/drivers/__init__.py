@@ -1,0 +1,1 @@
+"""`./scripts/conformance --csi` and `--dra`: the suite's specs of storage drivers and dynamic resource allocation."""
