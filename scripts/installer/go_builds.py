@@ -126,7 +126,9 @@ def _csi_sidecars() -> None:
 
     def build() -> None:
         provide("go")
-        say("building the CSI sidecars (once; after the conformance suite, it takes about two minutes of a core)")
+        say(
+            "building the CSI sidecars (once; after the conformance suite, it takes about two minutes of a core)"
+        )
         flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/")
         _go(module, "build", *flags, "tool")
         _go(module.with_name("suite"), "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")

@@ -62,7 +62,9 @@ def registry_folder() -> Iterator[tuple[Path, Callable[[str], None]]]:
             images.provide_to(registry, storage, _drivers, _sidecars)
             # The registry goes on serving `storage`, so later runs get hard links to its files.
             copy = Path(work, "copy")
-            shutil.copytree(storage, copy, copy_function=lambda source, target: Path(target).hardlink_to(source))
+            shutil.copytree(
+                storage, copy, copy_function=lambda source, target: Path(target).hardlink_to(source)
+            )
             try:
                 copy.rename(finished)
             except OSError:

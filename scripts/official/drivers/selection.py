@@ -94,7 +94,11 @@ def report(
         reasons = [why_left_out(spec, focus, skip) for spec in specs if spec.id not in results]
         passed = sum(result.state == "passed" for result in ended)
         failed = sum(result.is_failure for result in ended)
-        lines += ["", f"{group}: {len(specs)} specs", f"{passed + failed:>5} ran: {passed} passed, {failed} failed"]
+        lines += [
+            "",
+            f"{group}: {len(specs)} specs",
+            f"{passed + failed:>5} ran: {passed} passed, {failed} failed",
+        ]
         skips = [_one_line(result.message) for result in ended if result.state == "skipped"]
         lines += _counted("skipped themselves", [re.sub(r"[ ,-]*skipping\.?$", "", text) for text in skips])
         lines += _counted("were not selected", [reason for reason in reasons if reason])
