@@ -135,6 +135,7 @@ NAMES = [
     "conformance-suite",
     "csi-sidecars",
     "gateway-api",
+    "snapshot-api",
     "gateway-suite",
 ]
 _FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "kube-nodes", "rest-load")
@@ -149,6 +150,7 @@ _NOT_FOR_TESTS = (
     "conformance-suite",
     "csi-sidecars",
     "coredns",
+    "snapshot-api",
     "invalid-packets",
     "monitoring",
     "gateway-suite",

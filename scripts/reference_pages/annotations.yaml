@@ -36,6 +36,7 @@ unlisted:
   orchestra.dev/compose-: a prefix that the labels of a Compose file may not have
   orchestra.dev/dns-zone: the type of the Secrets that describe DNS zones
   orchestra.dev/holder: a claim inside ServiceAccount tokens
+  orchestra.dev/snapshot-protection: the finalizer of a VolumeSnapshot
   orchestra.dev/token: an obsolete annotation, which the leader only removes
 sections:
 - title: Annotations that you set
@@ -510,6 +511,16 @@ sections:
         A message about what the leader has corrected in the store because a node knew a newer state of the
         volume, as after the restore of a backup. The annotation stays until you remove it.
       see: how-to/volumes.md#a-store-that-is-older-than-the-disks
+    orchestra.dev/copy-source:
+      where: PersistentVolume
+      by: the leader
+      means: The volume is still being filled with a copy of this PersistentVolume, for a snapshot or a clone.
+      see: how-to/volume-snapshots.md
+    orchestra.dev/copy-problem:
+      where: PersistentVolume
+      by: the leader
+      means: Why that copy keeps failing.
+      see: how-to/volume-snapshots.md
     orchestra.dev/hold:
       where: PersistentVolume
       by: the leader

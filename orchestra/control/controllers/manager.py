@@ -58,6 +58,7 @@ from orchestra.control.controllers.storage import volume_copies
 from orchestra.control.controllers.storage.attributes_classes import AttributesClassesReconciler
 from orchestra.control.controllers.storage.binder import BinderReconciler
 from orchestra.control.controllers.storage.ephemeral_volumes import EphemeralVolumesReconciler
+from orchestra.control.controllers.storage.snapshots.loader import SnapshotsLoader
 from orchestra.control.controllers.storage.storage_classes import StorageClassesReconciler
 from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
 from orchestra.control.controllers.system_objects import SystemObjectsReconciler
@@ -214,6 +215,7 @@ class ControllerGroup:
                 # Creates the Service kube-dns, whose queries the agents answer.
                 Controller("dns-service", DnsServiceReconciler(context), 1),
             )
+        self._snapshots = None if run_commands is None else SnapshotsLoader(context, run_commands)
         if run_commands is not None:
             copies = volume_copies.VolumeCopiesReconciler(context, run_commands, why_unplaced)
             self.controllers += (Controller("volume-copies", copies, volume_copies.WORKERS),)
@@ -224,6 +226,8 @@ class ControllerGroup:
         supervisor.start("autoscaling", self.autoscaling.run)
         supervisor.start("published-ports", self.published_ports.run)
         supervisor.start("attach-detach", self.attach_detach.run)
+        if self._snapshots is not None:
+            supervisor.start("volume-snapshots", self._snapshots.run)
         supervisor.start("start-order", self._start_order.run)
         supervisor.start("resource-claims", self._devices.run_claims)
         supervisor.start("device-taints", self._devices.run_taint_eviction)

@@ -20,6 +20,7 @@ from orchestra.hosts.fleet.remote import RemoteHost, settings_path
 from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, MASTER
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
+from orchestra.objects.volumes.snapshots import is_snapshot_volume
 
 # Prints the folder $1 if it is not empty, and otherwise removes it, unless it is a mount point.
 _REMOVE_IF_EMPTY: Final = (
@@ -71,6 +72,11 @@ async def check_removable(cluster: SshClusterClient, remote: RemoteHost, *, forc
     for volume in await cluster.get_objects(PERSISTENT_VOLUME):
         if node_of(volume) == remote.name and volume.status.phase == "Bound" and not force:
             claim = volume.spec.claimRef
+            if is_snapshot_volume(volume):
+                raise OrchestraError(
+                    f"it has the data of a snapshot, volumesnapshotcontent/{claim.name}: delete that "
+                    "snapshot first, or add --force"
+                )
             raise OrchestraError(
                 f"it has the data of a claim: run `orchestra volume move -n {claim.namespace} {claim.name} "
                 "--to NODE` first, or add --force"

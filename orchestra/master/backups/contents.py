@@ -91,7 +91,7 @@ def _custom_objects(store: KvStateMachine) -> dict[str, int]:
     def keys_under(prefix: str) -> RangeResult:
         return store.range(Range(prefix.encode(), prefix_end(prefix.encode()), keys_only=True))
 
-    # The Gateway API's kinds need no CustomResourceDefinition. They are listed only if they have objects.
+    # The bundled kinds need no CustomResourceDefinition. They are listed only if they have objects.
     bundled = (definition.kind for definition in bundled_definitions())
     counts = {kind.resource: count for kind in bundled if (count := keys_under(kind.prefix).count)}
     # A kind's `prefix` is the beginning of the store keys of all its objects.

@@ -15,7 +15,8 @@ PersistentVolume object to the agents of its holders, and of the nodes whose pod
 In the submodules, `matching` binds claims to volumes. `copies` describes a volume's snapshots and its replica
 (a periodic copy on another node), and `failover_readiness` says whether that replica is up to date. `backups`
 selects the volumes of a cluster backup. `versions` detects PersistentVolume objects that are outdated because
-the cluster was restored from a backup. `csi` has the names and rules of volumes that a CSI driver provides.
+the cluster was restored from a backup. `snapshots` is about VolumeSnapshots and clones.
+`csi` has the names and rules of volumes that a CSI driver provides.
 """
 
 from collections.abc import Mapping

@@ -15,6 +15,7 @@ from orchestra.objects.pods.placement import LabelledNode, term_matches
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.times import ns_of
+from orchestra.objects.volumes import snapshots
 from orchestra.pb import core, storage
 
 # In cache indexes, this takes the place of a claim's `namespace/name` for a volume that has no claim. Claims
@@ -134,9 +135,10 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
         return f'storageclass "{storage_class.metadata.name}" lacks the provisioner {volumes.PROVISIONER}'
     if claim.spec.volumeMode == "Block":
         return "a block device has to be declared as a persistentvolume"
-    for field in ("selector", "dataSource", "dataSourceRef"):
-        if claim.spec.HasField(field):
-            return f"no volume is made for a claim with a {field}"
+    if claim.spec.HasField("selector"):
+        return "no volume is made for a claim with a selector"
+    if snapshots.has_data_source(claim) and not snapshots.data_source(claim)[0]:
+        return "its data source is neither a VolumeSnapshot nor a claim of the same namespace"
     return ""
 
 

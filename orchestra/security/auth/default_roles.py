@@ -55,6 +55,7 @@ _EXTENSIONS_GROUP_RESOURCES: Final = (
     "daemonsets deployments deployments/scale ingresses networkpolicies replicasets replicasets/scale "
     "replicationcontrollers/scale"
 )
+_SNAPSHOT_API: Final = "snapshot.storage.k8s.io"
 _GATEWAY_API: Final = "gateway.networking.k8s.io"
 # The Gateway API's resources that `edit` may write. They have an effect only on a Gateway that allows their
 # namespace. Gateways are left out, because they take ports and addresses that the whole cluster shares.
@@ -160,6 +161,9 @@ def default_roles() -> list[rbac.ClusterRole]:
         _role(
             "orchestra:gateway-api-edit", _rule(_WRITE, _GATEWAY_API, _GATEWAY_API_EDITABLE), part_of="edit"
         ),
+        # Nor does Kubernetes have VolumeSnapshots built in.
+        _role("orchestra:snapshots-view", _rule(_READ, _SNAPSHOT_API, "volumesnapshots"), part_of="view"),
+        _role("orchestra:snapshots-edit", _rule(_WRITE, _SNAPSHOT_API, "volumesnapshots"), part_of="edit"),
         _role("view", part_of="edit"),
         _role("edit", part_of="admin"),
         _role("admin"),

@@ -17,6 +17,7 @@ from orchestra.client import Credentials
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import KINDS
 from orchestra.objects.network.gateways import GROUP as GATEWAY_API
+from orchestra.objects.volumes.snapshots import GROUP as SNAPSHOT_API
 from orchestra.security.access.filters.guard import WebContext
 from orchestra.security.auth.model import Attributes
 from orchestra.security.auth.tokens import parse_join_string
@@ -109,6 +110,13 @@ def made_routes(monkeypatch):
     return made
 
 
+def snapshot_api_verbs(who, plural):
+    """The verbs that a caller has on VolumeSnapshots, their contents or their classes."""
+    if who == "cluster-admin" or (who in ("admin", "edit") and plural == "volumesnapshots"):
+        return ALL
+    return {"get", "list", "watch"} if (who, plural) == ("view", "volumesnapshots") else set()
+
+
 def gateway_api_verbs(who, plural):
     """The verbs that a caller has on a bundled kind. TABLE has only the kinds of Kubernetes."""
     if who == "cluster-admin":
@@ -136,6 +144,8 @@ async def test_the_table_holds(tmp_path, who, made_routes):
             wanted = TABLE[who].get(resource.plural, set()) if is_granted else set()
             if resource.group == GATEWAY_API:
                 wanted = gateway_api_verbs(who, resource.plural)
+            if resource.group == SNAPSHOT_API:
+                wanted = snapshot_api_verbs(who, resource.plural)
             assert await allowed(rest, resource, "default") == wanted, resource.plural
             if resource.plural in ("pods", "secrets", "services"):
                 elsewhere = NODE_ELSEWHERE.get(resource.plural, set()) if who.endswith("node") else set()

@@ -19,7 +19,7 @@ from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, discovery, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.objects.bundled import FOLDER, bundled_definitions
-from scripts.gateway_definitions import generated_files
+from scripts.bundled_definitions import gateway_files
 from scripts.programs import TOOLS, how_to_get
 from tests.contract.apis.grpc_api import grpc_api
 from tests.unit.control.controllers.cluster import World
@@ -85,7 +85,7 @@ def test_the_bundled_definitions_are_those_of_the_pinned_release():
         path.name: gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes()
         for path in Path(FOLDER).iterdir()
     }
-    assert bundled == dict(generated_files())
+    assert bundled == gateway_files()
 
 
 async def test_installing_the_definitions_creates_the_class(world):

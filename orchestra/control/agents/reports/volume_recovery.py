@@ -38,6 +38,7 @@ from orchestra.objects.volumes.copies import (
     write_copies,
 )
 from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
+from orchestra.objects.volumes.snapshots import COPY_SOURCE
 from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance, version_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
@@ -50,6 +51,7 @@ TAKEOVER_NS: Final = 24 * 3600 * NS_PER_SECOND
 # provisioning.
 _RECORD_ANNOTATIONS: Final = (
     COPIES,
+    COPY_SOURCE,  # If present, the volume is still to be filled with a copy of another.
     REPLICA_STATE,  # The state of the volume's replica.
     VERSION,
     volumes.COPY_NODES,  # The other nodes that have a copy.

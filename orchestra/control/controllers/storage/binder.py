@@ -35,9 +35,13 @@ from orchestra.objects.kinds import (
     ObjectT,
 )
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class
+from orchestra.objects.volumes.snapshots import source_of
 from orchestra.pb import core, storage
 from orchestra.store.informer import latest
 from orchestra.store.volume_caches import VolumeCaches
+
+# The index of the volumes that are being filled with a copy, by the name of their source.
+_BY_SOURCE = "copy-source"
 
 
 class BinderReconciler:
@@ -58,6 +62,7 @@ class BinderReconciler:
         self._nodes = context.informers.of(NODE)
         # The controller's workers start once these informers are synced.
         self.informers = (*caches.informers, self._nodes)
+        caches.volumes.add_index(_BY_SOURCE, lambda volume: [source_of(volume)] if source_of(volume) else [])
         caches.pods.subscribe(self._pod_changed)
         caches.claims.subscribe(self._claim_changed)
         caches.volumes.subscribe(self._volume_changed)
@@ -98,6 +103,8 @@ class BinderReconciler:
     ) -> None:
         volume = latest(old, new)
         self._enqueue([volume, *self._caches.claims_for(volume.metadata.name)])
+        if old is not None and source_of(old):
+            self.queue.add(("", source_of(old)))
         if volume.spec.claimRef.name:
             self.queue.add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
         elif new is not None:
@@ -178,7 +185,10 @@ class BinderReconciler:
     async def _plan_volume(self, volume: storage.PersistentVolume) -> BinderStep:
         # `holders` names the nodes that have the volume's directory or a copy of it.
         nodes = [node for node in volumes.holders(volume) if self._nodes.get("", node) is not None]
-        return plan_volume(volume, await self._claim_of(volume.spec.claimRef), nodes, self._clock.wall_ns())
+        claim = await self._claim_of(volume.spec.claimRef)
+        copies = self._caches.volumes.by_index(_BY_SOURCE, volume.metadata.name)
+        is_being_copied = not all(map(volumes.is_marked_for_erasure, copies))
+        return plan_volume(volume, claim, nodes, self._clock.wall_ns(), is_being_copied=is_being_copied)
 
     async def _claim_of(self, reference: core.ObjectReference) -> storage.PersistentVolumeClaim | None:
         if not (reference.uid and reference.namespace and reference.name):

@@ -28,8 +28,12 @@ from orchestra.control.controllers.storage.plans.volumes import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.volumes import csi, matching
-from orchestra.pb import core, meta, storage
+from orchestra.objects.volumes import csi
+from orchestra.objects.volumes import matching
+from orchestra.pb import core
+from orchestra.pb import meta
+from orchestra.pb import storage
+from orchestra.objects.volumes import snapshots
 
 Claim: TypeAlias = storage.PersistentVolumeClaim
 Volume: TypeAlias = storage.PersistentVolume
@@ -103,6 +107,9 @@ def _plan_binding(claim: Claim, observed: ClaimObserved) -> BinderStep:
     changed = with_finalizer(claim, volumes.CLAIM_PROTECTION)
     for volume in observed.reserved:
         if volume.spec.claimRef.uid == claim.metadata.uid:
+            if snapshots.source_of(volume):
+                # The volume is still being filled with a copy of the claim's data source.
+                return BinderStep()
             changed.spec.volumeName = volume.metadata.name
             if csi.is_csi(volume):
                 changed.metadata.annotations.update({_BIND_COMPLETED: "yes", BOUND_BY_CONTROLLER: "yes"})
@@ -151,7 +158,9 @@ def _provision(claim: Claim, observed: ClaimObserved) -> BinderStep:
                 # Add the finalizer before creating the volume. Otherwise the claim could be deleted before
                 # `_plan_deletion` has set CLAIM_DELETED on the volume, whose data would then not be erased.
                 return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
-            volume = _new_volume(claim, storage_class, node.metadata.name)
+            if snapshots.has_data_source(claim):
+                return _ask_for_copy(claim, node.metadata.name)
+            volume = new_volume(claim, storage_class, node.metadata.name)
             message = f"made the volume {volume.metadata.name} on node {node.metadata.name}"
             return BinderStep("create", volume, ("Normal", "ProvisioningSucceeded", message))
     why = why or "the allowedTopologies of its class exclude its pod's node"
@@ -181,7 +190,14 @@ def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass, node: co
     return BinderStep(event=("Normal", "ExternalProvisioning", message))
 
 
-def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> Volume:
+def _ask_for_copy(claim: Claim, node: str) -> BinderStep:
+    """Annotates a claim for `storage.snapshots`, which creates a volume with a copy of its data source."""
+    changed = with_annotation(claim, volumes.SELECTED_NODE, node)
+    changed.metadata.annotations.update(dict.fromkeys(volumes.PROVISIONER_ANNOTATIONS, volumes.PROVISIONER))
+    return BinderStep() if changed == claim else BinderStep("update", changed)
+
+
+def new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> Volume:
     """Builds the volume for a claim. It is named after the claim's uid, so a retry creates no second one."""
     volume = Volume()
     name = volume.metadata.name = f"pvc-{claim.metadata.uid}"

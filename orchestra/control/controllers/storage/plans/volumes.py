@@ -24,6 +24,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, ObjectT
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import csi
+from orchestra.objects.volumes.snapshots import is_snapshot_volume
 from orchestra.pb import storage
 
 # A volume's annotation. Its value is what `claim_deleted_value` returns.
@@ -68,11 +69,14 @@ def plan_volume(
     claim: storage.PersistentVolumeClaim | None,
     holders_in_cluster: Collection[str],
     now_ns: int,
+    *,
+    is_being_copied: bool = False,
 ) -> BinderStep:
     """Returns the volume's next step, which is at most one write.
 
     `claim` is the claim with the uid in claimRef, or None if there is none. `holders_in_cluster` are the
-    volume's holders whose Node objects still exist. `now_ns` is wall time.
+    volume's holders whose Node objects still exist. `now_ns` is wall time. `is_being_copied` means that a
+    new snapshot or clone still needs the volume's data.
     """
     metadata = volume.metadata
     is_provisioned = volumes.is_provisioned(volume)
@@ -80,6 +84,8 @@ def plan_volume(
     is_protected = volumes.VOLUME_PROTECTION in metadata.finalizers
     has_delete_policy = is_provisioned and volume.spec.persistentVolumeReclaimPolicy == "Delete"
     if claim is None and has_delete_policy and is_erasing_allowed(volume):
+        if is_being_copied and not volumes.is_marked_for_erasure(volume):
+            return _set_phase(volume, "Released", "the data is erased once it has been copied", now_ns)
         return _erase(volume, holders_in_cluster, now_ns)
     if volumes.ERASE in metadata.annotations:
         # Cancel the erasure. Its conditions no longer hold, for example after a change of the reclaim policy.
@@ -111,6 +117,8 @@ def plan_volume(
             if is_protected
             else BinderStep()
         )
+    if is_snapshot_volume(volume):
+        return _set_phase(volume, "Bound", "", now_ns)
     if not volume.spec.claimRef.uid:
         return _set_phase(volume, "Available", "", now_ns)
     return _set_phase(volume, "Released", _why_kept(volume), now_ns)

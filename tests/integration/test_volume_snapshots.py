@@ -1,0 +1,125 @@
+"""VolumeSnapshots and clones of Orchestra's own volumes, on a cluster of real processes."""
+
+from orchestra.base.errors import NotFound
+from orchestra.objects import volumes
+from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
+from orchestra.objects.volumes.snapshots import GROUP
+from tests.conformance.place import message
+from tests.integration.clusters import cluster_of, until_objects
+from tests.integration.test_volume_copies import Database, is_of_one_moment
+from tests.waiting import until
+
+SNAPSHOTS = f"volumesnapshots.{GROUP}"
+CONTENTS = f"volumesnapshotcontents.{GROUP}"
+
+
+def manifest(kind, name, **fields):
+    metadata = {"name": name, "namespace": "default"} if kind == "VolumeSnapshot" else {"name": name}
+    return {"apiVersion": f"{GROUP}/v1", "kind": kind, "metadata": metadata, **fields}
+
+
+async def snapshot_is_ready(client, name):
+    async def status():
+        return (await client.get(SNAPSHOTS, "default", name)).get("status", {})
+
+    return await until(status, lambda found: found.get("readyToUse"))
+
+
+async def is_gone(client, kind, namespace, name):
+    try:
+        await client.get(kind, namespace, name)
+    except NotFound:
+        return True
+    return False
+
+
+async def ask_for_copy(db, name, source, node, size="1Gi"):
+    """Creates a claim with a data source, and a pod on `node` that uses it."""
+    spec = {
+        "accessModes": ["ReadWriteOnce"],
+        "resources": {"requests": {"storage": size}},
+        "dataSource": source,
+    }
+    await db.create(
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": spec}
+    )
+    pod = message(
+        {
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "metadata": {"name": name, "namespace": "default"},
+            "spec": {
+                "nodeSelector": {"kubernetes.io/hostname": node},
+                "restartPolicy": "Never",
+                "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}],
+                "containers": [
+                    {
+                        "name": "check",
+                        "command": ["sh", "-c", 'test -s "$VOLUME_DATA/z"'],
+                        "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+                    }
+                ],
+            },
+        }
+    )
+    await db.client.create(pod)
+
+
+async def copied_folder(db, name, node):
+    """Waits until the pod of `ask_for_copy` has found data, and returns the folder of its claim."""
+    await until(lambda: db.client.get(POD, "default", name), lambda pod: pod.status.phase == "Succeeded")
+    claim = await db.client.get(PERSISTENT_VOLUME_CLAIM, "default", name)
+    volume = await db.client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+    return db.cluster.data_dir / node / volume.spec.persistentVolumeSource.local.path
+
+
+async def test_a_snapshot_outlives_its_claim_and_its_objects_as_backup_tools_expect():
+    async with cluster_of(2) as (cluster, client):
+        db = Database(cluster, client)
+        here, there = await db.start("local")
+        source = {"source": {"persistentVolumeClaimName": "data"}}
+        await client.create(manifest("VolumeSnapshot", "first", spec=source))
+        status = await snapshot_is_ready(client, "first")
+        assert status["restoreSize"] == "1Gi"
+        content = await client.get(CONTENTS, "", status["boundVolumeSnapshotContentName"])
+        handle = content["status"]["snapshotHandle"]
+        snapshot_folder = cluster.data_dir / here / volumes.VOLUMES_FOLDER / handle / volumes.DATA_FOLDER
+        assert is_of_one_moment(snapshot_folder)
+        rows = (snapshot_folder / "z").read_text()
+
+        await ask_for_copy(db, "clone", {"kind": "PersistentVolumeClaim", "name": "data"}, here)
+        assert is_of_one_moment(await copied_folder(db, "clone", here))
+
+        # Velero keeps only the handle, and then loses the application.
+        name = content["metadata"]["name"]
+        await client.patch(CONTENTS, "", name, {"spec": {"deletionPolicy": "Retain"}}, "merge")
+        await client.delete(SNAPSHOTS, "default", "first")
+        await client.delete(CONTENTS, "", name)
+        await client.delete("deployments", "default", "db")
+        await client.delete(PERSISTENT_VOLUME_CLAIM, "default", "data")
+        await until(lambda: is_gone(client, CONTENTS, "", name))
+        await until(lambda: not db.home(here).exists())
+
+        spec = {
+            "driver": volumes.PROVISIONER,
+            "deletionPolicy": "Delete",
+            "source": {"snapshotHandle": handle},
+            "volumeSnapshotRef": {"namespace": "default", "name": "again"},
+        }
+        await client.create(manifest("VolumeSnapshotContent", "imported", spec=spec))
+        source = {"source": {"volumeSnapshotContentName": "imported"}}
+        await client.create(manifest("VolumeSnapshot", "again", spec=source))
+        again = {"apiGroup": GROUP, "kind": "VolumeSnapshot", "name": "again"}
+        await ask_for_copy(db, "small", again, there, size="1Mi")
+        await ask_for_copy(db, "restored", again, there)
+        assert (await copied_folder(db, "restored", there) / "z").read_text() == rows
+        refusal = 'volumesnapshot "again" needs a claim of at least 1Gi'
+        await until_objects(
+            client, EVENT, "default", lambda found: any(e.message == refusal for e in found.values())
+        )
+
+        await client.delete(SNAPSHOTS, "default", "again")
+        await db.event("SnapshotDeletePending")
+        await client.delete(PERSISTENT_VOLUME_CLAIM, "default", "small")
+        await until(lambda: is_gone(client, PERSISTENT_VOLUME, "", handle))
+        assert not snapshot_folder.parent.exists()
