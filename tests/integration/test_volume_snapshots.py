@@ -76,7 +76,16 @@ async def copied_folder(db, name, node):
 async def test_a_snapshot_outlives_its_claim_and_its_objects_as_backup_tools_expect():
     async with cluster_of(2) as (cluster, client):
         db = Database(cluster, client)
-        here, there = await db.start("local")
+        storage_class = {
+            "apiVersion": "storage.k8s.io/v1",
+            "kind": "StorageClass",
+            "metadata": {"name": "csi"},
+        }
+        await db.create(
+            storage_class | {"provisioner": volumes.PROVISIONER, "parameters": {"volumeSource": "csi"}}
+        )
+        here, there = await db.start("csi")
+        assert db.volume.spec.persistentVolumeSource.csi.driver == "local.orchestra.dev"
         source = {"source": {"persistentVolumeClaimName": "data"}}
         await client.create(manifest("VolumeSnapshot", "first", spec=source))
         status = await snapshot_is_ready(client, "first")

@@ -15,6 +15,8 @@ from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
 
 # CSI drivers mount their volumes in this plugin's folder themselves, and `volumes/csi` cleans it up.
 _CSI_FOLDER: Final = "kubernetes.io~csi"
+# The plugin for built-in volumes in the form of CSI volumes, which backup tools expect at <name>/mount.
+CSI_FORM_PLUGIN: Final = "orchestra.dev~csi"
 _FOLDER_MODE: Final = 0o750
 
 
@@ -69,12 +71,15 @@ def remove_views(root: KubeletRoot, uid: str) -> None:
     with contextlib.suppress(OSError):
         for plugin in set(os.listdir(volumes)) - {_CSI_FOLDER}:
             for name in os.listdir(volumes / plugin):
-                point = volumes / plugin / name
+                folder = volumes / plugin / name
+                point = folder / "mount" if plugin == CSI_FORM_PLUGIN else folder
                 # This fails if the view is not mounted, as after a reboot.
                 with contextlib.suppress(OSError):
                     syscalls.unmount(str(point))
                 with contextlib.suppress(OSError):
                     point.rmdir()
+                    if point != folder:
+                        folder.rmdir()
             with contextlib.suppress(OSError):
                 (volumes / plugin).rmdir()
         volumes.rmdir()

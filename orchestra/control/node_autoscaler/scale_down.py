@@ -320,4 +320,4 @@ class ScaleDownPlanner:
 
 def _is_local(volume: storage.PersistentVolume) -> bool:
     source = volume.spec.persistentVolumeSource
-    return source.HasField("local") or source.HasField("hostPath")
+    return bool(volumes.data_path(volume)) or source.HasField("hostPath")

@@ -112,7 +112,7 @@ def manifest_path(remote: RemoteHost) -> str:
 def _describe(remote: RemoteHost, volume: storage.PersistentVolume) -> KeptVolume:
     claim = volume.spec.claimRef
     # The volume's path is relative to the agent's data directory, unless its class names another folder.
-    path = posixpath.join(_data_dir(remote), volume.spec.persistentVolumeSource.local.path)
+    path = posixpath.join(_data_dir(remote), volumes.data_path(volume))
     return KeptVolume(f"{claim.namespace}/{claim.name}", path)
 
 

@@ -20,6 +20,8 @@ from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import (
     FOLDER_PARAMETER,
     PROVISIONER,
+    SOURCE_PARAMETER,
+    SOURCE_TYPES,
     SPACE_ANNOTATION,
     SPACE_RULES,
     is_default,
@@ -72,6 +74,9 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             errors.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
+        if obj.provisioner == PROVISIONER and SOURCE_PARAMETER in obj.parameters:
+            source = obj.parameters[SOURCE_PARAMETER]
+            errors.one_of(f"parameters[{SOURCE_PARAMETER}]", source, SOURCE_TYPES, optional=False)
         # This annotation of Orchestra's selects whether a claim must fit into the free space of a node's
         # disk, and how existing volumes count. `space_rule` returns its value, or the default if it is
         # missing. With `optional=False`, "" is invalid.

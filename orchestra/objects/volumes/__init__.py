@@ -5,7 +5,7 @@ created (a *provisioned* volume) is a `local` PersistentVolume with the annotati
 affinity names that node. Unlike Kubernetes, Orchestra can move the data to another node, and then changes the
 affinity.
 
-A provisioned volume has a *home folder*, and its `spec.local.path` is the subfolder `data` of that. The path
+A provisioned volume has a *home folder*, and its `data_path` is the subfolder `data` of that. The path
 is relative to the node agent's data directory, unless the StorageClass has the parameter `folder`. The rest
 of the home folder, such as snapshots, belongs to the volume too, and is erased with it.
 
@@ -31,6 +31,11 @@ PROVISIONER: Final = "orchestra.dev/local"
 LOCAL_CLASS: Final = "local"
 # This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
 FOLDER_PARAMETER: Final = "folder"
+# With the value "csi", this parameter of a StorageClass makes its PersistentVolumes look like those of a CSI
+# driver named CSI_DRIVER, because Velero takes snapshots of no others. No such driver runs.
+SOURCE_PARAMETER: Final = "volumeSource"
+SOURCE_TYPES: Final = ("local", "csi")
+CSI_DRIVER: Final = "local.orchestra.dev"
 # The default parent of the home folders, in the node agent's data directory.
 VOLUMES_FOLDER: Final = "volumes"
 DATA_FOLDER: Final = "data"
@@ -87,6 +92,8 @@ VOLUME_PROTECTION: Final = "kubernetes.io/pv-protection"
 ATTRIBUTES_PROTECTION: Final = "kubernetes.io/vac-protection"
 
 _NODE_NAME: Final = "metadata.name"
+# The key of the path in spec.csi.volumeAttributes.
+_PATH: Final = "path"
 
 
 def is_default(storage_class: storage.StorageClass) -> bool:
@@ -142,16 +149,36 @@ def names_class(claim: storage.PersistentVolumeClaim) -> bool:
     return claim.spec.HasField("storageClassName") or CLASS_ANNOTATION in claim.metadata.annotations
 
 
+def data_path(volume: storage.PersistentVolume) -> str:
+    """Returns the path of a `local` volume, or of a provisioned volume in the form of a CSI volume, or ""."""
+    source = volume.spec.persistentVolumeSource
+    return (
+        source.csi.volumeAttributes.get(_PATH, "") if source.csi.driver == CSI_DRIVER else source.local.path
+    )
+
+
+def set_home(volume: storage.PersistentVolume, folder: str, *, as_csi: bool = False) -> None:
+    """Gives a new provisioned volume a home in `folder`. For `as_csi`, see SOURCE_PARAMETER."""
+    name = volume.metadata.name
+    path = f"{folder}/{name}/{DATA_FOLDER}"
+    source = volume.spec.persistentVolumeSource
+    if as_csi:
+        source.csi.driver = CSI_DRIVER
+        source.csi.volumeHandle = name
+        source.csi.volumeAttributes[_PATH] = path
+    else:
+        source.local.path = path
+
+
 def is_provisioned(volume: storage.PersistentVolume) -> bool:
     """Whether the built-in provisioner created the volume. Orchestra never erases any other volume."""
-    path = volume.spec.persistentVolumeSource.local.path
-    is_in_home = path.endswith(f"/{volume.metadata.name}/{DATA_FOLDER}")
+    is_in_home = data_path(volume).endswith(f"/{volume.metadata.name}/{DATA_FOLDER}")
     return is_in_home and volume.metadata.annotations.get(PROVISIONED_BY) == PROVISIONER
 
 
 def home_of(volume: storage.PersistentVolume) -> str:
     """Returns the home folder of a provisioned volume. On a node it is `data_dir / home_of(volume)`."""
-    return volume.spec.persistentVolumeSource.local.path.removesuffix(f"/{DATA_FOLDER}")
+    return data_path(volume).removesuffix(f"/{DATA_FOLDER}")
 
 
 def node_of(volume: storage.PersistentVolume) -> str:

@@ -15,6 +15,7 @@ from typing import Final
 
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.pods.fencing import AT_MOST_ONE, needs_lease
+from orchestra.objects.volumes import is_provisioned
 from orchestra.pb import core, storage
 
 # The name of Kubernetes' volume plugin for CSI.
@@ -27,8 +28,8 @@ ATTACHED_VOLUME: Final = "orchestra.dev/attached-volume"
 
 
 def is_csi(volume: storage.PersistentVolume) -> bool:
-    """Whether a CSI driver provides the volume."""
-    return volume.spec.persistentVolumeSource.HasField("csi")
+    """Whether a CSI driver provides the volume. A built-in volume at most has that form."""
+    return volume.spec.persistentVolumeSource.HasField("csi") and not is_provisioned(volume)
 
 
 def unique_name(driver: str, handle: str) -> str:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from orchestra.base.records import dataclass
 from orchestra.objects import volumes
+from orchestra.objects.volumes.csi import is_csi
 from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.directory import PodDirectory
@@ -130,7 +131,7 @@ class PersistentVolumes:
             bound = self._bound.get(volumes.claim_name(self._pod, volume))
             if volume.volumeSource.HasField("csi"):
                 sources[volume.name] = volume
-            elif bound is not None and bound.spec.persistentVolumeSource.HasField("csi"):
+            elif bound is not None and is_csi(bound):
                 sources[volume.name] = bound
         return sources
 
@@ -155,14 +156,14 @@ class PersistentVolumes:
             volume = self._bound[volumes.claim_name(self._pod, pod_volume)]
             (self._directory.used / volume.metadata.name).mkdir(parents=True, exist_ok=True)
         _check_mode(self._pod, pod_volume.name, volume.spec.volumeMode)
-        if volume.spec.persistentVolumeSource.HasField("csi"):
+        if is_csi(volume):
             return
         path = self._path(volume, pod_volume.name)
         is_writable = (
             not pod_volume.volumeSource.persistentVolumeClaim.readOnly
             and "ro" not in volume.spec.mountOptions
         )
-        is_folder = volume.spec.persistentVolumeSource.HasField("local") and volume.spec.volumeMode != "Block"
+        is_folder = bool(volumes.data_path(volume)) and volume.spec.volumeMode != "Block"
         # fsGroup is not applied to a volume that is in use: a running program may depend on its files' modes.
         if group >= 0 and is_writable and is_folder and volume.metadata.name not in self._shared:
             from orchestra_agent.volumes.files.ownership import apply_fs_group

@@ -102,7 +102,9 @@ def recreated_volume(
     spec = record.spec
     volume.metadata.name = record.metadata.name
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
-    volume.spec.persistentVolumeSource.local.path = spec.persistentVolumeSource.local.path
+    # Only the path is taken from the record: a node must not make a volume refer to a Secret.
+    folder = volumes.home_of(record).rpartition("/")[0]
+    volumes.set_home(volume, folder, as_csi=spec.persistentVolumeSource.HasField("csi"))
     volume.spec.accessModes.extend(spec.accessModes)
     volume.spec.storageClassName = spec.storageClassName
     volume.spec.persistentVolumeReclaimPolicy = spec.persistentVolumeReclaimPolicy

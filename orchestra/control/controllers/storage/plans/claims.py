@@ -28,12 +28,8 @@ from orchestra.control.controllers.storage.plans.volumes import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
-from orchestra.objects.volumes import csi
-from orchestra.objects.volumes import matching
-from orchestra.pb import core
-from orchestra.pb import meta
-from orchestra.pb import storage
-from orchestra.objects.volumes import snapshots
+from orchestra.objects.volumes import csi, matching, snapshots
+from orchestra.pb import core, meta, storage
 
 Claim: TypeAlias = storage.PersistentVolumeClaim
 Volume: TypeAlias = storage.PersistentVolume
@@ -200,15 +196,14 @@ def _ask_for_copy(claim: Claim, node: str) -> BinderStep:
 def new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> Volume:
     """Builds the volume for a claim. It is named after the claim's uid, so a retry creates no second one."""
     volume = Volume()
-    name = volume.metadata.name = f"pvc-{claim.metadata.uid}"
+    volume.metadata.name = f"pvc-{claim.metadata.uid}"
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     if volumes.has_unlimited_size(claim):
         volume.metadata.annotations[volumes.UNLIMITED_SIZE] = "true"
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
-    # The directory on the node that contains the volumes of this StorageClass.
-    folder = volumes.folder_of(storage_class)
+    as_csi = storage_class.parameters.get(volumes.SOURCE_PARAMETER) == "csi"
+    volumes.set_home(volume, volumes.folder_of(storage_class), as_csi=as_csi)
     spec = volume.spec
-    spec.persistentVolumeSource.local.path = f"{folder}/{name}/{volumes.DATA_FOLDER}"
     spec.capacity["storage"].CopyFrom(claim.spec.resources.requests["storage"])
     spec.accessModes.extend(claim.spec.accessModes)
     spec.storageClassName = storage_class.metadata.name

@@ -81,14 +81,13 @@ def plan_content(content: Content, observed: ContentObserved) -> Step:
 def _snapshot_volume(content: Content, source: storage.PersistentVolume) -> storage.PersistentVolume:
     """Builds the volume for a new snapshot, on the same node and disk as its source."""
     volume = storage.PersistentVolume()
-    name = volume.metadata.name = volume_name(content)
+    volume.metadata.name = volume_name(content)
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     # Nothing writes to it, so it needs no quota.
     volume.metadata.annotations[volumes.UNLIMITED_SIZE] = "true"
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
-    folder = volumes.home_of(source).rpartition("/")[0]
+    volumes.set_home(volume, folder=volumes.home_of(source).rpartition("/")[0])
     spec = volume.spec
-    spec.persistentVolumeSource.local.path = f"{folder}/{name}/{volumes.DATA_FOLDER}"
     spec.capacity["storage"].CopyFrom(source.spec.capacity["storage"])
     spec.accessModes.append("ReadOnlyMany")
     spec.persistentVolumeReclaimPolicy = "Delete"

@@ -69,7 +69,13 @@ class SnapshotsReconciler:
         self._contents = caches[CONTENT]
         self._storage = shared = VolumeCaches(context.informers)
         self._nodes = context.informers.of(NODE)
-        self.informers = (*caches.values(), shared.claims, shared.volumes, shared.classes, self._nodes)
+        self.informers: list[Informer] = [
+            *caches.values(),
+            shared.claims,
+            shared.volumes,
+            shared.classes,
+            self._nodes,
+        ]
         shared.claims.add_index(_BY_SOURCE, _source_keys)
         self._contents.add_index(_BY_SOURCE, _volume_keys)
         self._snapshots.add_index(

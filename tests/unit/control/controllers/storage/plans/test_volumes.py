@@ -66,7 +66,8 @@ def test_the_smallest_volume_of_the_pods_node_is_bound() -> None:
     ("wanted", "fields", "verb"),
     [
         ({}, {}, "create"),
-        ({"dataSource": {"kind": "PersistentVolumeClaim", "name": "full"}}, {}, ""),
+        ({"dataSource": {"kind": "PersistentVolumeClaim", "name": "full"}}, {}, "update"),
+        ({"dataSource": {"apiGroup": "example.com", "kind": "Populator", "name": "full"}}, {}, ""),
         ({"volumeMode": "Block"}, {}, ""),
         ({}, {"allowedTopologies": [{"matchLabelExpressions": [{"key": "disk", "values": ["ssd"]}]}]}, ""),
     ],

@@ -1,0 +1,135 @@
+"""The plans of VolumeSnapshots: what they refuse, and what they never delete."""
+
+import pytest
+
+from orchestra.control.controllers.storage.plans.claims import new_volume
+from orchestra.control.controllers.storage.plans.volumes import plan_volume
+from orchestra.control.controllers.storage.snapshots.content_plans import (
+    CONTENT_PROTECTION,
+    ContentObserved,
+    plan_content,
+)
+from orchestra.control.controllers.storage.snapshots.model import (
+    DRIVER,
+    Content,
+    Snapshot,
+    SnapshotClass,
+    Step,
+)
+from orchestra.control.controllers.storage.snapshots.snapshot_plans import (
+    SNAPSHOT_PROTECTION,
+    SnapshotObserved,
+    plan_snapshot,
+)
+from orchestra.objects import volumes
+from orchestra.objects.codec.content import content_of, encoded_content
+from orchestra.objects.volumes import snapshots
+from orchestra.pb import custom, storage
+
+NOW = "2026-01-01T00:00:00Z"
+
+
+def custom_object(name, spec, finalizer, *, is_deleted=False):
+    obj = custom.CustomObject(content=encoded_content({"spec": spec}))
+    obj.metadata.name = name
+    obj.metadata.namespace = "default"
+    obj.metadata.uid = f"uid-{name}"
+    obj.metadata.finalizers.extend([finalizer] if finalizer else [])
+    if is_deleted:
+        obj.metadata.deletionTimestamp.seconds = 1
+    return obj
+
+
+def snapshot_of_claim(class_name="", finalizer=SNAPSHOT_PROTECTION):
+    spec = {"source": {"persistentVolumeClaimName": "data"}, "volumeSnapshotClassName": class_name}
+    return Snapshot.of(custom_object("s", spec, finalizer))
+
+
+def content_with(source, policy="Delete", **options):
+    reference = {"namespace": "default", "name": "s", "uid": "uid-s"}
+    spec = {"driver": DRIVER, "deletionPolicy": policy, "source": source, "volumeSnapshotRef": reference}
+    return Content.of(custom_object("c", spec, CONTENT_PROTECTION, **options))
+
+
+def own_volume():
+    claim = storage.PersistentVolumeClaim()
+    claim.metadata.uid = "1"
+    claim.spec.resources.requests["storage"].string = "1Gi"
+    volume = new_volume(claim, storage.StorageClass(reclaimPolicy="Delete"), "n1")
+    volume.metadata.uid = "uid-volume"
+    return volume
+
+
+def snapshot_volume():
+    """A snapshot volume that is not filled yet."""
+    return plan_content(
+        content_with({"volumeHandle": "pvc-1"}), ContentObserved(NOW, source=own_volume())
+    ).obj
+
+
+def observed(**fields):
+    return SnapshotObserved(kind_named=None, now=NOW, **fields)
+
+
+def test_a_snapshot_of_another_drivers_volume_is_left_alone():
+    volume = storage.PersistentVolume()
+    volume.spec.persistentVolumeSource.csi.driver = "nfs.csi.k8s.io"
+    seen = observed(claim=storage.PersistentVolumeClaim(), volume=volume)
+    assert plan_snapshot(snapshot_of_claim(finalizer=""), seen) == Step()
+
+
+@pytest.mark.parametrize(
+    ("class_name", "volume", "error"),
+    [
+        ("local", None, 'persistentvolumeclaim "data" is not bound'),
+        ("none", own_volume(), 'volumesnapshotclass "none" does not exist'),
+        ("nfs", own_volume(), 'volumesnapshotclass "nfs" has the driver nfs.csi.k8s.io, but'),
+    ],
+)
+def test_an_error_is_written_once(class_name, volume, error):
+    classes = [SnapshotClass("nfs", "nfs.csi.k8s.io", "Delete", is_default=True)]
+    seen = observed(claim=storage.PersistentVolumeClaim(), volume=volume, classes=classes)
+    step = plan_snapshot(snapshot_of_claim(class_name), seen)
+    assert content_of(step.obj)["status"]["error"]["message"].startswith(error)
+
+    later = SnapshotObserved(None, "2026-01-02T00:00:00Z", None, seen.claim, volume, classes)
+    assert plan_snapshot(Snapshot.of(step.obj), later) == Step()
+
+
+def test_a_snapshot_has_no_creation_time_before_its_copy_is_complete():
+    volume = snapshot_volume()
+    volume.metadata.creationTimestamp.seconds = 5
+    content = content_with({"volumeHandle": "pvc-1"})
+    assert content_of(plan_content(content, ContentObserved(NOW, volume=volume)).obj)["status"] == {
+        "readyToUse": False
+    }
+    del volume.metadata.annotations[snapshots.COPY_SOURCE]
+    status = content_of(plan_content(content, ContentObserved(NOW, volume=volume)).obj)["status"]
+    assert (status["readyToUse"], status["creationTime"]) == (True, 5 * 10**9)
+
+
+def test_a_handle_that_names_an_ordinary_volume_neither_exposes_nor_erases_it():
+    seen = ContentObserved(NOW, volume=own_volume())
+    step = plan_content(content_with({"snapshotHandle": "pvc-1"}), seen)
+    assert content_of(step.obj)["status"]["readyToUse"] is False
+
+    step = plan_content(content_with({"snapshotHandle": "pvc-1"}, is_deleted=True), seen)
+    assert (step.verb, list(step.obj.metadata.finalizers)) == ("update", [])
+
+
+@pytest.mark.parametrize(
+    ("policy", "snapshot", "is_erased"),
+    [("Delete", None, True), ("Retain", None, False), ("Delete", snapshot_of_claim(), False)],
+)
+def test_deleting_a_content_erases_only_unused_data_that_is_not_retained(policy, snapshot, is_erased):
+    content = content_with({"volumeHandle": "pvc-1"}, policy, is_deleted=True)
+    step = plan_content(content, ContentObserved(NOW, snapshot=snapshot, volume=snapshot_volume()))
+    assert (step.verb == "delete") == is_erased
+
+
+@pytest.mark.parametrize("is_being_copied", [True, False])
+def test_a_deleted_volume_is_erased_only_after_it_has_been_copied(is_being_copied):
+    volume = own_volume()
+    volume.metadata.deletionTimestamp.seconds = 1
+    step = plan_volume(volume, None, ["n1"], 0, is_being_copied=is_being_copied)
+    assert volumes.is_marked_for_erasure(step.obj) != is_being_copied
