@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 
 from tests.simulation import trace
-from tests.simulation.worlds import BOTH, CLUSTER, GROUP, Outcome, kind_of, play
+from tests.simulation.worlds import ATTACHMENTS, BOTH, CLUSTER, GROUP, Outcome, kind_of, play
 
 # How many worlds wait for each process, so that none is idle.
 AHEAD = 3
@@ -48,9 +48,10 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--seeds", default="1..20", help="A..B, or one seed")
     parser.add_argument(
         "--world",
-        choices=(GROUP, CLUSTER, BOTH),
+        choices=(GROUP, CLUSTER, ATTACHMENTS, BOTH),
         default=BOTH,
-        help="members of the store alone, whole clusters, or (as usual) both by the seed",
+        help="members of the store alone, whole clusters, clusters with CSI volumes, or (as usual) the "
+        "first two by the seed",
     )
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes")
     parser.add_argument("--seconds", type=float, help="virtual seconds of turbulence")
@@ -95,7 +96,7 @@ def _again(outcome: Outcome, options: argparse.Namespace) -> str:
         ["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False
     ).stdout.strip()
     return (
-        f"FAILED: seed {outcome.seed}, a {outcome.kind} world, at {outcome.seconds:.3f} virtual seconds, "
+        f"FAILED: seed {outcome.seed}, the {outcome.kind} world, at {outcome.seconds:.3f} virtual seconds, "
         f"commit {commit or 'unknown'}\n"
         f"again: ./scripts/simulate --seeds {outcome.seed} --world {outcome.kind}{seconds} --lines 5000\n"
     )

@@ -3,11 +3,14 @@
 import gc
 import traceback
 from dataclasses import dataclass
+from importlib import import_module
 
 from tests.simulation import trace
 
 GROUP = "group"
 CLUSTER = "cluster"
+# A whole cluster whose pods use CSI volumes.
+ATTACHMENTS = "attachments"
 BOTH = "both"
 # One seed in so many is a whole cluster, when both kinds are played.
 CLUSTER_EVERY = 10
@@ -37,7 +40,7 @@ def play(seed: int, kind: str, turbulent_seconds: float | None = None) -> Outcom
     gc.collect()
     gc.disable()
     try:
-        return (_group if kind == GROUP else _cluster)(seed, turbulent_seconds)
+        return _group(seed, turbulent_seconds) if kind == GROUP else _cluster(seed, kind, turbulent_seconds)
     finally:
         gc.enable()
 
@@ -55,16 +58,15 @@ def _group(seed: int, turbulent_seconds: float | None) -> Outcome:
     return Outcome(seed, GROUP, digest, seconds)
 
 
-def _cluster(seed: int, turbulent_seconds: float | None) -> Outcome:
-    from tests.simulation.cluster import stories
-
+def _cluster(seed: int, kind: str, turbulent_seconds: float | None) -> Outcome:
+    stories = import_module(f"tests.simulation.cluster.{'attachments' if kind == ATTACHMENTS else 'stories'}")
     world = stories.made(seed)
     length = stories.TURBULENT_SECONDS if turbulent_seconds is None else turbulent_seconds
     try:
         digest, seconds = world.play(lambda played: stories.turbulence(played, length))
     except Exception as error:  # noqa: BLE001 - whatever it is, the world has not held
-        return Outcome(seed, CLUSTER, world.trace.hash(), world.timeline.now, _said(world.trace, error))
-    return Outcome(seed, CLUSTER, digest, seconds)
+        return Outcome(seed, kind, world.trace.hash(), world.timeline.now, _said(world.trace, error))
+    return Outcome(seed, kind, digest, seconds)
 
 
 def _said(told: trace.Trace, error: BaseException) -> str:

@@ -18,6 +18,7 @@ from orchestra.objects.kinds import (
     POD,
     POD_DISRUPTION_BUDGET,
     RESOURCE_QUOTA,
+    VOLUME_ATTACHMENT,
     Kind,
 )
 from orchestra.store.kv.election import LEADER_KEY
@@ -150,9 +151,10 @@ def _check_unguarded(kind: Kind, old: Any, new: Any) -> None:
     if kind in (ENDPOINT_SLICE, EVENT):
         what = "is a controller's"
     elif old is None:
-        if kind is NODE or controller_uid(new):
+        if kind in (NODE, VOLUME_ATTACHMENT) or controller_uid(new):
             what = "was made"
-    elif new is not None and kind is not NAMESPACE:
+    # The status of a VolumeAttachment is written by its driver.
+    elif new is not None and kind not in (NAMESPACE, VOLUME_ATTACHMENT):
         if kind is POD and new.spec.nodeName != old.spec.nodeName:
             what = "was bound"
         elif kind is CUSTOM_RESOURCE_DEFINITION and is_deleting(new) and not is_deleting(old):

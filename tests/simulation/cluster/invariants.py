@@ -132,6 +132,9 @@ class Invariants:
             return
         if before:
             raise Violation(f"{title(new)} was bound to {before} and then to {new.spec.nodeName}")
+        if old is None and not controller_uid(new):
+            # A user has chosen the node.
+            return
         name = new.spec.nodeName
         history = self._nodes.get(name, deque())
         _forget(history, self._now() - LAG_SECONDS)

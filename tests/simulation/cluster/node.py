@@ -78,6 +78,8 @@ class Node:
         # Called when a pod changes.
         self.began: Callable[[ModelPod, str, int], None] = lambda pod, container, run: None
         self.told_to_stop: Callable[[ModelPod], None] = lambda pod: None
+        # Called when a pod needs its volumes, with the function that continues the pod's start.
+        self.set_up_volumes: Callable[[ModelPod, Callable[[], None]], None] = lambda pod, proceed: proceed()
         # Called with each batch of orders once it is applied, and with each query about idle Services.
         self.routed: Callable[[wire.Orders], None] = lambda orders: None
         self.handle_idle_query: Callable[[wire.IdleQuery], None] = lambda query: None

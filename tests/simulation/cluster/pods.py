@@ -50,6 +50,7 @@ class ModelPod:
         self.pod = pod
         self.machine = machine
         self.finished = False
+        self.is_sandbox_closed = False
         self.behaviour = Behaviour.of(pod)
         self.running: set[tuple[str, int]] = set()
         self._status = core.PodStatus()
@@ -89,8 +90,10 @@ class ModelPod:
             case instructions.OpenSandbox():
                 failed = self.node.rng.random() < self.node.failures
                 event = events.SandboxFailed("no room") if failed else events.SandboxOpened()
-                self._later(10.0, event)
+                self.is_sandbox_closed = False
+                self.node.set_up_volumes(self, lambda: self._later(10.0, event))
             case instructions.CloseSandbox():
+                self.is_sandbox_closed = True
                 self._stop_timers()
                 self._later(5.0, events.SandboxClosed())
             case instructions.StartContainer():
@@ -126,6 +129,10 @@ class ModelPod:
                 self.finished = True
                 self.node.report(self.report())
                 self.node.forget(self)
+
+    def abandon_sandbox(self) -> None:
+        """The pod has ended while it waited for its volumes."""
+        self.step(events.SandboxFailed("its volumes are not mounted"))
 
     def _started(self, said: instructions.StartContainer) -> None:
         if not self.node.up or self.finished:

@@ -23,7 +23,9 @@ def describe(obj: Any | None) -> str:
     if obj.metadata.HasField("deletionTimestamp"):
         words.append("deleting")
     spec, status = getattr(obj, "spec", None), getattr(obj, "status", None)
-    if spec is not None and hasattr(spec, "nodeName"):
+    if hasattr(spec, "attacher"):
+        words += [spec.source.persistentVolumeName, spec.nodeName, f"attached={status.attached}"]
+    elif spec is not None and hasattr(spec, "nodeName"):
         condition = next((c for c in status.conditions if c.type == "Ready"), None)
         words += [spec.nodeName or "unbound", status.phase]
         if condition is not None:
@@ -36,6 +38,7 @@ def describe(obj: Any | None) -> str:
     elif spec is not None and hasattr(spec, "taints"):
         ready_ = next((c.status for c in status.conditions if c.type == "Ready"), "?")
         words += [f"ready={ready_}", *(t.key.rpartition("/")[2] + ":" + t.effect for t in spec.taints)]
+        words += [f"uses:{name.partition('^')[2]}" for name in status.volumesInUse]
     elif hasattr(obj, "endpoints"):
         words += [f"{e.targetRef.name}={'ready' if e.conditions.ready else 'unready'}" for e in obj.endpoints]
     elif hasattr(obj, "reason"):
