@@ -66,7 +66,10 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.runtime")
 
-_START_TIMEOUT_S = REQUEST_TIMEOUT_S
+# The timeout of a container's start, which is the kubelet's for requests to its runtime. With cgroup v2, the
+# container's process builds its root file system inside its own cgroup. On a busy node that takes long if the
+# container requests little CPU.
+_START_TIMEOUT_S = 120.0
 # The timeout of a start that may copy an image's files into volumes, which can be gigabytes on an SD card.
 _POPULATING_START_TIMEOUT_S = 900.0
 _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
@@ -76,6 +79,7 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 #   propagates      whether it understands the mount fields for Bidirectional propagation and mount options
 #   docker          whether it knows Docker options
 #   edits           whether it knows the device files and hooks of device plugins and CDI
+#   huge_pages      whether it can limit and mount huge pages
 #   why_no_users    why pods cannot have user namespaces, or "" if they can
 #   read_only       why the node has no overlayfs, without which root file systems are read-only; or ""
 #   stacks_layers   whether a container's image may have several layers
@@ -86,7 +90,7 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 _LIST_DEFAULTS: replies.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
-    "lease_ns": 0, "docker": False, "edits": False,
+    "lease_ns": 0, "docker": False, "edits": False, "huge_pages": False,
 }  # fmt: skip
 # "folders" has the directory of the cgroup that contains all pods, by controller. "pid" is the spawner's.
 _STATS_DEFAULTS: replies.StatsReplyOptions = {"folders": {}, "pid": 0}
@@ -111,6 +115,7 @@ class LocalRuntime:
         self._can_propagate_mounts = False
         self._knows_docker_options = False
         self._knows_edits = False
+        self._knows_huge_pages = False
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
         # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
         # unmounted on the node, so that it can unmount its own copy.
@@ -228,6 +233,8 @@ class LocalRuntime:
         why_unsupported = self.unsupported.user_namespaces
         if spec.user_ids and why_unsupported:
             raise RuntimeFailure(f"cannot make a user namespace for hostUsers: false: {why_unsupported}")
+        if spec.limits.huge_pages and not self._knows_huge_pages:
+            raise RuntimeFailure(f"cannot provide huge pages: {_OLD_SPAWNER}")
         await self._client.call(
             "open",
             pod=spec.pod,
@@ -433,6 +440,7 @@ class LocalRuntime:
         self._can_propagate_mounts = reply["propagates"]
         self._knows_docker_options = reply["docker"]
         self._knows_edits = reply["edits"]
+        self._knows_huge_pages = reply["huge_pages"]
         # "isolated" says whether containers get Linux namespaces, rather than run as plain processes.
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._can_confine = reply["confines"]

@@ -161,6 +161,8 @@ class ListReplyOptions(TypedDict):
     docker: bool
     # Whether the spawner understands EditSettings.
     edits: bool
+    # Whether the spawner understands the keys `huge_pages` and `hugetlbfs` of requests.
+    huge_pages: bool
     # Why pods cannot have user namespaces, or "" if they can.
     why_no_users: str
     # Why the node has no overlayfs, or "" if it has. Without overlayfs, containers' roots are read-only.

@@ -427,6 +427,7 @@ class Spawner(state.Serializable):
             "propagates": True,
             "docker": True,
             "edits": True,
+            "huge_pages": True,
             "why_no_users": why_no_user_namespaces,
             # Why containers get a read-only root file system instead of a writable overlayfs, or "".
             "read_only": node_rootfs.why_no_overlay if node_rootfs is not None else "",
