@@ -296,5 +296,11 @@ def test_shares_and_weights_equal_the_kubelets(millis: int, shares: int, weight:
     assert (shares_of(millis), weight_of(shares)) == (shares, weight)
 
 
+@pytest.mark.parametrize(("millis", "weight"), [(1, "1"), (1000, "100"), (4000, "400"), (256_000, "10000")])
+def test_each_core_of_the_node_weighs_as_much_as_a_service(tmp_path: Path, millis: int, weight: str) -> None:
+    Cgroups.create(TAG, second_version(tmp_path)).limit("", {"cpu_request": millis})
+    assert (tmp_path / "unified" / NODE / "cpu.weight").read_text() == weight
+
+
 def test_each_run_has_a_group_below_its_pods() -> None:
     assert group_of("uid/main/12") == "uid/main.12"

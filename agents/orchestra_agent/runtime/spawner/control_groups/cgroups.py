@@ -48,6 +48,10 @@ _DEFAULT_DEVICES = "default.rules"
 # The range of cpu.shares.
 _SHARES_MIN = 2
 _SHARES_MAX = 262_144
+# What a new cgroup has in v1 and in v2, and the largest cpu.weight.
+_SHARES_DEFAULT = 1024
+_WEIGHT_DEFAULT = 100
+_WEIGHT_MAX = 10_000
 # How much more memory is freed than a lower limit needs, because the container keeps running meanwhile.
 _RECLAIM_MARGIN_BYTES = 1 << 20
 
@@ -70,6 +74,15 @@ def shares_of(cpu_millis: int) -> int:
 def weight_of(shares: int) -> int:
     """Converts cpu.shares to cpu.weight (1 to 10,000). Source: Kubernetes' KEP 2254."""
     return 1 + (shares - _SHARES_MIN) * 9999 // (_SHARES_MAX - _SHARES_MIN)
+
+
+def node_weight_of(shares: int) -> int:
+    """Converts cpu.shares to the cpu.weight of the node's cgroup, so that one core has the default weight.
+
+    That cgroup competes with the machine's services, which have the default weight. By `weight_of`, all pods
+    of a machine with two cores would together get less CPU time than one busy service.
+    """
+    return min(_WEIGHT_MAX, max(1, shares * _WEIGHT_DEFAULT // _SHARES_DEFAULT))
 
 
 class Cgroups(Serializable):
@@ -304,7 +317,8 @@ class Cgroups(Serializable):
         if cpu and "cpu_request" in limits:
             shares = shares_of(limits["cpu_request"])
             if self.version == 2:
-                cgroupfs.write_if_exists(f"{cpu}/cpu.weight", str(weight_of(shares)))
+                weight = weight_of(shares) if group else node_weight_of(shares)
+                cgroupfs.write_if_exists(f"{cpu}/cpu.weight", str(weight))
             else:
                 cgroupfs.write_if_exists(f"{cpu}/cpu.shares", str(shares))
         if cpu and "cpu_limit" in limits:
