@@ -1,6 +1,7 @@
 """The attach/detach controller among the other controllers. The tests play the attacher and the agents."""
 
 import asyncio
+from contextlib import asynccontextmanager
 
 import pytest
 
@@ -220,6 +221,44 @@ async def test_the_taint_out_of_service_ends_the_wait_for_the_lease(disks):
 
     await disks.change(NODE, "n1", taint)
     assert (disks.world.pods.list(), disks.states()) == ([], {"n1": "detaching"})
+
+
+@asynccontextmanager
+async def lagging(informer):
+    """Holds back the informer's changes during the block, as a busy or new leader's cache may lag."""
+    await asyncio.sleep(1)
+    apply = informer._apply
+    may_continue = asyncio.Event()
+
+    async def apply_later(batch):
+        if batch.events:
+            informer._is_applying = True
+            await may_continue.wait()
+        await apply(batch)
+
+    informer._apply = apply_later
+    yield
+    may_continue.set()
+    await asyncio.sleep(5)
+
+
+async def test_a_stale_cache_of_nodes_causes_no_detach_under_a_mount(disks):
+    await disks.add()
+    await disks.run("first", "n1")
+    await disks.answer("n1", attached=True)
+    async with lagging(disks.world.informers.of(NODE)):
+        await disks.report("n1", DATA)
+        await disks.remove("first")
+    assert disks.states() == {"n1": "wanted"}
+
+
+async def test_a_stale_cache_of_attachments_causes_no_second_attachment(disks):
+    await disks.add()
+    spec = {"attacher": DRIVER, "nodeName": "n1", "source": {"persistentVolumeName": "data"}}
+    async with lagging(disks.world.informers.of(VOLUME_ATTACHMENT)):
+        await disks.objects.create(storage.VolumeAttachment(metadata={"name": "unseen"}, spec=spec))
+        await disks.run("second", "n2")
+    assert disks.states() == {"n1": "wanted"}
 
 
 async def test_a_write_fails_if_an_object_on_which_it_depends_has_changed(world):
