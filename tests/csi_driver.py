@@ -145,6 +145,11 @@ class CsiDriver:
         points = (each.point for each in mountinfo.read() if each.point.startswith(f"{self._root.path}/"))
         return [point for point in points if "/kubernetes.io/csi/" in point or "/kubernetes.io~csi/" in point]
 
+    def lose_mounts(self) -> None:
+        """Unmounts all CSI volumes of the node, as a reboot does."""
+        for point in reversed(self.mounts()):
+            self._unmount(Path(point))
+
     # -- serving -------------------------------------------------------------------------------------
 
     async def _serve(self, name: str, services: Iterable[Any]) -> None:

@@ -1,14 +1,17 @@
 """A test's own CSI driver on the node n1 of a shared cluster, and manifests that use it."""
 
 import asyncio
+import uuid
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import EVENT, NODE, POD, VOLUME_ATTACHMENT
 from orchestra.objects.volumes.csi import attachment_name
 from tests.conformance.claims import claim, volume
-from tests.conformance.place import Manifest, Place, is_running, pod, shell
+from tests.conformance.place import Manifest, Place, is_running, message, pod, shell
 from tests.csi_driver import CsiDriver
 from tests.waiting import until
 
@@ -116,3 +119,11 @@ class Rig:
         """Whether the Node lists the volume in status.volumesInUse."""
         node = await self.place.get(NODE, NODE_NAME)
         return f"kubernetes.io/csi/{self.name}^disk" in node.status.volumesInUse
+
+
+async def new_rig(cluster: LocalCluster, client: Client, storage: Path) -> Rig:
+    """Creates a namespace, and a driver that is not started yet."""
+    name = f"csi-{uuid.uuid4().hex[:8]}"
+    await client.create(message({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}))
+    driver = CsiDriver(name, storage, kubelet=cluster.data_dir / NODE_NAME / "kubelet", node_id="machine-1")
+    return Rig(Place(client, cluster, name), driver)

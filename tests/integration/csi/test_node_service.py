@@ -24,7 +24,7 @@ from tests.integration.csi.rig import IDLE, NODE_NAME, Rig
 from tests.needs import needs, needs_root
 from tests.waiting import until
 
-pytestmark = [needs_root, pytest.mark.asyncio(loop_scope="session")]
+pytestmark = [needs_root, pytest.mark.asyncio(loop_scope="session"), pytest.mark.batch("csi")]
 
 _NODE_IDS = "csi.volume.kubernetes.io/nodeid"
 
