@@ -124,8 +124,12 @@ class CsiDriver:
         return [request for name, request in self.calls if name == method]
 
     def sequence(self) -> list[str]:
-        """Returns the names of the calls so far, in the form "Stage" for NodeStageVolume."""
-        return [name.removeprefix("Node").removesuffix("Volume") for name, _ in self.calls]
+        """Returns the names of the calls so far, in the form "Stage" for NodeStageVolume.
+
+        NodeGetVolumeStats is left out, because it comes whenever somebody asks the node for statistics.
+        """
+        names = [name for name, _ in self.calls if name != "NodeGetVolumeStats"]
+        return [name.removeprefix("Node").removesuffix("Volume") for name in names]
 
     async def wait_for(self, method: str, count: int = 1) -> Any:
         """Waits until a method has been called `count` times, and returns the request of that call."""

@@ -93,8 +93,6 @@ class Strategy(Generic[ObjectT]):
     # If this is set, creating an object whose name is not a DNS label causes a warning. The text says where
     # such a name causes trouble. For a Deployment it is "Pod names and hostnames".
     name_is_used_in = ""
-    # For a kind that Orchestra stores but does not act on: the warning that each create and update returns.
-    no_effect_warning = ""
 
     # The column headers of `get`, and the headers that `-o wide` adds.
     columns: tuple[str, ...] = ("NAME", "AGE")

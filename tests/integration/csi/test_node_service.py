@@ -21,6 +21,8 @@ from orchestra.pb import csi_v1_pb2 as csi
 from tests.conformance.claims import storage_class
 from tests.conformance.place import Manifest, condition, is_deleting, is_over, is_running, pod, shell
 from tests.integration.csi.rig import IDLE, NODE_NAME, Rig
+from tests.integration.kubernetes.kubectl import Kubectl
+from tests.integration.kubernetes.kubelet.refusals import api_session
 from tests.needs import needs, needs_root
 from tests.waiting import until
 
@@ -110,6 +112,18 @@ async def test_pods_share_one_staged_volume_with_the_kubelets_paths_and_fields(r
     assert (claims["aud"], claims["kubernetes.io"]["pod"]["name"]) == (["vault"], "writer")
     data = json.loads((rig.data_dir / "kubelet" / folder / "vol_data.json").read_text())
     assert (data["volumeHandle"], data["volumeLifecycleMode"]) == ("disk", "Persistent")
+
+    admin = await Kubectl.of_new_user(place.client, place.cluster.server, driver.storage)
+    async with (
+        api_session(admin) as api,
+        api.get(f"/api/v1/nodes/{NODE_NAME}/proxy/stats/summary") as response,
+    ):
+        (summary,) = [
+            each for each in (await response.json())["pods"] if each["podRef"]["uid"] == writer.metadata.uid
+        ]
+    assert [
+        (each["pvcRef"]["name"], each["usedBytes"]) for each in summary["volume"] if "pvcRef" in each
+    ] == [("data", 6)]
 
     # A pod that has completed gives its volume up before it is deleted.
     await driver.wait_for("NodeUnpublishVolume")

@@ -1,6 +1,5 @@
 """CSI volumes through the loss of the driver's pod, of the agent and of the machine."""
 
-import json
 import sys
 from pathlib import Path
 
@@ -75,18 +74,6 @@ async def test_a_new_agent_keeps_running_pods_volumes_and_finishes_a_mount(rig: 
     await _check_pod_has_volume(rig, "after the restart")
     assert await rig.is_in_use()
     assert "Unstage" not in driver.sequence()
-
-    async def capacities() -> dict[str, int]:
-        summary = json.loads(await rig.place.type(f"get --raw /api/v1/nodes/{NODE_NAME}/proxy/stats/summary"))
-        pods = [each for each in summary["pods"] if each["podRef"]["namespace"] == rig.name]
-        return {
-            each["podRef"]["name"]: volume["capacityBytes"]
-            for each in pods
-            for volume in each.get("volume", ())
-            if volume["name"] == "data"
-        }
-
-    await until(capacities, {"running": 1 << 20, "starting": 1 << 20}.__eq__)
     await rig.remove("running", "starting")
     await rig.place.gone(VOLUME_ATTACHMENT, rig.attachment)
 

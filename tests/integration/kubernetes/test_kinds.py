@@ -4,7 +4,6 @@ import json
 import re
 
 from orchestra.objects.kinds import BY_NAME
-from orchestra.objects.strategies.strategy import strategy_of
 from tests.integration.access.secure_master import secure_master
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.needs import needs
@@ -48,16 +47,13 @@ def without_ages(text: str) -> list[list[str]]:
     return [re.sub(r"\b\d+s\b", "AGE", line).split() for line in text.splitlines()]
 
 
-async def test_both_apis_store_warn_and_print_alike(tmp_path):
+async def test_both_apis_store_and_print_alike(tmp_path):
     async with secure_master(tmp_path / "master") as master:
         kubectl = await Kubectl.of_new_user(master.owner, master.address, tmp_path / "admin")
-        no_effect = (strategy_of(BY_NAME[kind]).no_effect_warning for kind in manifests())
-        warnings = [f"Warning: {text}" for text in no_effect if text]
-        assert warnings
         code, _, err = await master.run(f"apply -f {PATH} --dry-run=server")
-        assert (code, sorted(err.splitlines())) == (0, sorted(warnings))
+        assert (code, err) == (0, "")
         said = await kubectl.run(f"apply --server-side -f {PATH}")
-        assert (said.code, said.err.splitlines()) == (0, warnings)
+        assert (said.code, said.err) == (0, "")
         listed = "get -o wide " + ",".join(BY_NAME[kind].plural for kind in manifests())
         assert without_ages(await kubectl.good(listed)) == without_ages(await master.good(listed))
 

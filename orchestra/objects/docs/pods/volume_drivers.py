@@ -2,7 +2,7 @@
 
 `orchestra explain` and the OpenAPI documents show these texts. The keys are the name of a protobuf message
 (an API type) and then a field name. The field name "" describes the message itself. Manifests may use these
-volume types, but Orchestra's nodes cannot mount them.
+volume types, but Orchestra's nodes can mount only `csi`.
 """
 
 from collections.abc import Mapping
@@ -201,7 +201,9 @@ _PERSISTENT: Mapping[str, Mapping[str, str]] = {
 }
 # The text for each field that selects a driver, such as `Volume.rbd` and `PersistentVolumeSpec.rbd`.
 _DRIVER_FIELD_DOCS = {
-    name: f"{description} Orchestra's nodes cannot mount this type of volume."
+    name: description
+    if name == "csi"
+    else f"{description} Orchestra's nodes cannot mount this type of volume."
     for name, (_, description, _) in _DRIVERS.items()
 }
 

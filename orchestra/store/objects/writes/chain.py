@@ -596,8 +596,3 @@ def _validate(request: WriteRequest) -> None:
     # itself, with their line numbers in the manifest.
     for each in request.warnings() if write_options.strict else found:
         write_options.warn(str(each))
-    if not request.subresource and request.operation is not DELETE:
-        # Some kinds are stored but have no effect in Orchestra. Each write of such an object gets a warning.
-        no_effect_warning = strategy_of(request.kind).no_effect_warning
-        if no_effect_warning:
-            write_options.warn(no_effect_warning)
