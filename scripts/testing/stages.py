@@ -55,6 +55,7 @@ def all_stages() -> list[Stage]:
 
     for_tests = [name for name in FOR_TESTS if name in DEBIAN]
     cert_manager = "tests/integration/kubernetes/operators/cert_manager.py"
+    device_plugins = "tests/integration/agents/devices/real_plugins.py"
     chaos = [Step(name, f"./scripts/chaos {name}") for name in SCENARIOS]
     fuzz = [Step(name, f"./scripts/fuzz {_FUZZ_SECONDS} {name}") for name in _fuzz_targets()]
 
@@ -77,6 +78,11 @@ def all_stages() -> list[Stage]:
         pytest_stage(
             "cert-manager",
             f"./scripts/install cert-manager && ./scripts/test {cert_manager}",
+            needs_root=True,
+        ),
+        pytest_stage(
+            "device-plugins",
+            f"./scripts/install device-plugins && ./scripts/test {device_plugins}",
             needs_root=True,
         ),
         Stage("chaos", chaos, needs_root=True, debian_groups=["network"]),

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from orchestra.objects.pods.isolation import NAMESPACES
+from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import core
 from orchestra_agent.plugins.cdi import bundles, nvidia
@@ -120,6 +121,12 @@ class PodDevices:
                 edits += resolve(names, read_spec_files())
             except DeviceFailure as error:
                 raise DeviceFailure(f"CDI device injection failed: {error}{nvidia.advice(names)}") from None
+        if has_user_namespace(self._pod.spec):
+            # Such a hook would be the node's root in a PID namespace that the pod's user namespace owns. The
+            # kernel then refuses it further PID namespaces, which NVIDIA's hooks need.
+            for hook in edits.hooks:
+                if hook.stage in ("prestart", "createRuntime", "createContainer"):
+                    raise DeviceFailure(f"the {hook.stage} hook {hook.path} cannot run with hostUsers: false")
         can_mount = self._context.runtime.isolation == NAMESPACES
         return inject(spec, edits, self._node.root, bundle, can_mount=can_mount)
 

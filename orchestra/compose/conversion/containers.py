@@ -12,6 +12,7 @@ from typing import Final
 
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.files import add_secret
+from orchestra.compose.conversion.gpus import set_gpus
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.model.common import Hook
 from orchestra.compose.project import KeyPath
@@ -37,6 +38,7 @@ def configure_container(context: Context, group: Group, member: Member) -> None:
     _set_environment(context, group, member)
     _set_pull_policy(context, member)
     _set_resources(member)
+    set_gpus(context, member)
     _set_security(context, member)
     _set_lifecycle(context, member)
     if "working_dir" in service:

@@ -7,6 +7,7 @@ Docker options are a pod annotation for the settings that Kubernetes lacks: see
 import posixpath
 
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.gpus import GPU
 from orchestra.compose.conversion.groups import Member
 from orchestra.compose.model import HealthCheck
 from orchestra.compose.model.common import Ulimit
@@ -105,7 +106,9 @@ def _add_devices(context: Context, member: Member) -> None:
         path = member.path("devices", index)
         source = entry.get("source", "")
         if "=" in source and not source.startswith("/"):
-            context.warn(path, "is not applied: nodes do not read CDI specifications, so name a path in /dev")
+            # `gpus.py` converts the names of NVIDIA's GPUs.
+            if not source.startswith(f"{GPU}="):
+                context.warn(path, "is not applied: a pod cannot name a CDI device, so name a path in /dev")
             continue
         device = DeviceOptions(source=source)
         if entry.get("target", source) != source:

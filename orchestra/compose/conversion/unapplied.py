@@ -15,7 +15,6 @@ from orchestra.compose.model import Network, Service
 from orchestra.compose.model.deploy import Deploy
 from orchestra.compose.project import KeyPath
 
-_NO_GPU: Final = "nodes have no GPU runtime. For Intel and AMD graphics, list /dev/dri under `devices`"
 _NO_REAL_TIME: Final = "containers get no real-time CPU budget"
 _OWN_ADDRESSES: Final = "pods get their addresses from the cluster, so reach services by their names"
 _ONE_INTERFACE: Final = "a pod has one network interface, which the node sets up"
@@ -28,7 +27,6 @@ _SERVICE_KEYS: Final = {
     "cpu_shares": "a container's share of the CPU follows deploy.resources.reservations.cpus",
     "cpuset": "containers run on all cores. `cpus` limits how much of them they use",
     "credential_spec": "it is for Windows containers",
-    "gpus": _NO_GPU,
     "mac_address": _ONE_INTERFACE,
     "mem_swappiness": "the node's own setting for swap applies",
     "oom_kill_disable": "a container that exceeds its memory limit is always killed",
@@ -43,7 +41,6 @@ _ATTACHMENT_KEYS: Final = {
     "driver_opts": _ONE_INTERFACE,
 }
 _RESERVATION_KEYS: Final = {
-    "devices": _NO_GPU,
     "generic_resources": "nodes have none of Swarm's generic resources",
 }
 _RESTART_KEYS: Final = {
@@ -111,9 +108,7 @@ def _report_service(context: Context, service: Service, path: KeyPath) -> None:
             (*path, "use_api_socket"), "there is no such socket, because the cluster does not run Docker"
         )
     runtime = service.get("runtime", "runc")
-    if runtime == "nvidia":
-        _warn(context, (*path, "runtime"), _NO_GPU)
-    elif runtime not in ("runc", "crun", "youki", "io.containerd.runc.v2"):
+    if runtime not in ("runc", "nvidia", "crun", "youki", "io.containerd.runc.v2"):
         # It is probably a sandbox, and running without one would be less safe than the file asks for.
         context.error((*path, "runtime"), "nodes have only their own runtime, which isolates as runc does")
     if "develop" in service:

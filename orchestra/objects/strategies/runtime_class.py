@@ -22,7 +22,8 @@ DOCS = {
     "RuntimeClass": {
         "": "A configuration of the runtime, which pods select with spec.runtimeClassName.",
         "handler": "The container runtime to use. It cannot change. Nodes have only Orchestra's built-in "
-        "runtime, which the name runc selects. Pods that ask for a sandbox runtime such as runsc or kata are "
+        "runtime, which the name runc selects. A class named nvidia also gives containers the GPUs in their "
+        "variable NVIDIA_VISIBLE_DEVICES. Pods that ask for a sandbox runtime such as runsc or kata are "
         "rejected.",
         "overhead": "The resources that each pod needs in addition to those of its containers.",
         "scheduling": "The nodes that support the class.",

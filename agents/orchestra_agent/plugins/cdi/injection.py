@@ -2,6 +2,7 @@
 
 import os
 import stat
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -39,7 +40,7 @@ def inject(
     spec = replace(spec, mounts=(*kept, *mounts.values()))
     if not edits.devices and not edits.hooks:
         return spec
-    nodes = {node.path: node for node in edits.devices}
+    nodes = {node.path: node for listed in edits.devices for node in _expanded(listed, root)}
     settings: EditSettings = {
         "devices": [_device_file(node, root, spec.security or Security()) for node in nodes.values()],
         "hooks": [
@@ -94,6 +95,17 @@ def _volume_mount(mount: Mount, root: KubeletRoot) -> VolumeMount:
         kind="node",
         options=tuple(sorted(options & {"nosuid", "nodev", "noexec"})),
     )
+
+
+def _expanded(node: DeviceNode, root: KubeletRoot) -> Iterator[DeviceNode]:
+    """Yields the node itself, or the devices in it if a device plugin names a folder such as /dev/snd."""
+    top = root.on_node(node.host_path)
+    if not node.copies_host_file or not top.is_dir():
+        yield node
+        return
+    for path in sorted(top.rglob("*")):
+        if not path.is_symlink() and (path.is_char_device() or path.is_block_device()):
+            yield replace(node, path=str(node.path / path.relative_to(top)), host_path=str(path))
 
 
 def _device_file(node: DeviceNode, root: KubeletRoot, security: Security) -> "DeviceFile":

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _OPEN: requests.OpenOptions = {
     "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
     "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
-    "user_ids": "", "in_host_namespace": False, "huge_pages": (), "edits": None, "hugetlbfs": (),
+    "user_ids": "", "in_host_namespace": False, "huge_pages": (), "hugetlbfs": (),
 }  # fmt: skip
 # `start` starts a container.
 # - `scratch`: the directory for its writable layer.

@@ -140,7 +140,7 @@ def _update_devices(node: core.Node, report: agent.Register | agent.NodeReport) 
             (node.status.allocatable, report.device_allocatable),
         ):
             count = counts.get(name, 0)
-            # The stored form of 1000 is "1k".
+            # A client may have rewritten 1000 as "1k".
             if name not in quantities or amount_of(name, quantities[name].string) != count:
                 quantities[name].string = str(count)
                 changed = True

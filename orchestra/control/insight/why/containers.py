@@ -24,7 +24,14 @@ from orchestra.pb import insight_v1_pb2 as pb
 
 _PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 _STARTING: Final = ("", "ContainerCreating", "PodInitializing")
-_SETUP_FAILURES: Final = ("FailedAttachVolume", "FailedMount", "FailedMapVolume", "FailedCreatePodSandBox")
+_SETUP_FAILURES: Final = (
+    "FailedAttachVolume",
+    "FailedMount",
+    "FailedMapVolume",
+    "FailedCreatePodSandBox",
+    "FailedAllocateDevices",
+    "FailedPrepareDynamicResources",
+)
 # The workloads whose pods `orchestra set` can change.
 _SETTABLE: Final = (
     "Deployment",

@@ -50,7 +50,7 @@ def kubelet_folder(place):
     return place.cluster.data_dir / "n1/kubelet"
 
 
-async def restart_agent(place, *, with_machine=False):
+async def restart_agent(place, *, with_machine=False, meanwhile=None):
     """Kills and starts the agent, and returns once it listens for device plugins."""
     path = kubelet_folder(place) / "device-plugins/kubelet.sock"
     before = path.stat().st_ctime_ns
@@ -60,6 +60,8 @@ async def restart_agent(place, *, with_machine=False):
         clear_leftovers(place.cluster.data_dir / "n1")
     else:
         place.cluster.kill(agent)
+    if meanwhile is not None:
+        await meanwhile
     await place.cluster.restart(agent)
     await until(lambda: path.stat().st_ctime_ns != before, retry_on=(FileNotFoundError,))
 

@@ -8,10 +8,10 @@ import pytest_asyncio
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
-from orchestra.objects.kinds import NODE, POD, RESOURCE_CLAIM
+from orchestra.objects.kinds import NODE, POD, RESOURCE_CLAIM, RESOURCE_SLICE
 from orchestra.pb import pod_resources_pb2
 from orchestra_agent.plugins.sockets import PluginConnection
-from tests.conformance.place import is_over, is_running, restarts
+from tests.conformance.place import is_over, is_running, names
 from tests.integration.agents.devices.plugins import (
     ALLOWED,
     DENIED,
@@ -83,6 +83,9 @@ async def test_only_its_pod_can_open_a_device(place, tmp_path):
         assert status.reason == "UnexpectedAdmissionError"
         assert "unavailable for example.com/one. Requested: 2, Available: 1" in status.message
 
+        plugin.answer = {"devices": [{"host_path": str(tmp_path), "container_path": "/dev/folder"}]}
+        assert await place.output(job("folder", wanting(plugin, 1, "ls /dev/folder"))) == "0\n1\n"
+
         plugin.answer = {"error": "it is on fire"}
         await place.create(job("unlucky", wanting(plugin, 1, "true")))
         assert "it is on fire" in (await place.until(POD, "unlucky", is_over)).status.message
@@ -90,6 +93,27 @@ async def test_only_its_pod_can_open_a_device(place, tmp_path):
         plugin.set_health({"2": "Unhealthy"})
         await until_counts(place, plugin, 3, 2)
     await until_counts(place, plugin, 3, 0)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("name", "fields", "spec"),
+    [
+        ("no-image", {"image": ""}, {}),
+        ("privileged", {"securityContext": {"privileged": True}}, {}),
+        ("user-namespace", {}, {"hostUsers": False}),
+        ("shared-pids", {}, {"shareProcessNamespace": True}),
+    ],
+)
+async def test_other_kinds_of_containers_get_devices(place, tmp_path, name, fields, spec):
+    plugin = DevicePlugin(f"example.com/{name}", 1, tmp_path)
+    write_spec(name, "example.com/kinds", {name: {"hooks": [hook("startContainer", "echo hook >/tmp/ran")]}})
+    plugin.answer = {"cdi_devices": [{"name": f"example.com/kinds={name}"}]}
+    async with plugin.running(place):
+        container = {**wanting(plugin, 1, "cat /tmp/ran /dev/x/0 2>&1; true"), **fields}
+        ran, opening = (await place.output(job(name, container, **spec))).splitlines()
+    assert ran == "hook"
+    assert opening.endswith(ALLOWED)
 
 
 async def test_containers_reuse_the_devices_of_init_containers(place, tmp_path):
@@ -215,6 +239,12 @@ async def test_a_shared_claim_is_prepared_once_and_unprepared_after_its_last_pod
     show = "echo a=$DRA_a b=$DRA_b"
     await claiming(place, "first", "shared", f"{show}; {SLEEP}")
     await until_event(place, "first", "FailedPrepareDynamicResources", "dra.example.com is not registered")
+    assert "dra.example.com is not registered" in (await place.try_to_type("why pod/first"))[1]
+    # Nothing is prepared for a waiting pod, so it can be deleted without its driver.
+    await claiming(place, "impatient", "shared", show)
+    await until_event(place, "impatient", "FailedPrepareDynamicResources", "is not registered")
+    await place.delete(POD, "impatient")
+    await place.gone(POD, "impatient")
     async with driver.running(place):
         await place.log_until("first", "a=1 b=1")
         assert (await pod_resources(place, "first")).dynamic_resources[0].claim_name == "shared"
@@ -260,12 +290,32 @@ async def test_devices_survive_restarts_of_the_agent_and_the_machine(place, tmp_
     async with plugin.running(place):
         await place.until(POD, "next", is_over)
         assert await place.log("next") == "0\n"
+        await place.delete(POD, "next")
 
-    await restart_agent(place, with_machine=True)
+    await restart_agent(place, with_machine=True, meanwhile=place.delete(POD, "ends", grace_seconds=0))
     await until_event(place, "keeps", "FailedAllocateDevices", "has not listed its devices")
     plugin.calls.clear()
     async with plugin.running(place), driver.running(place):
-        await place.until(POD, "keeps", lambda found: restarts(found) == 1 and "running" in str(found.status))
+        await until(lambda: plugin.calls)
         await place.log_until("keeps", "has 1")
         await until(lambda: driver.calls == [("prepare", "kept"), ("unprepare", "kept")])
     assert plugin.calls == [("pre-start", "1")]
+
+
+@pytest.mark.exhaustive
+async def test_the_slices_of_a_driver_that_is_gone_are_removed(place):
+    for name, driver, node_name in (
+        ("gone", DraDriver.name, "n1"),
+        ("other", "a.io", "n1"),
+        ("far", DraDriver.name, "n2"),
+    ):
+        pool = {"name": name, "generation": 1, "resourceSliceCount": 1}
+        manifest = {
+            "metadata": {"name": name},
+            "spec": {"driver": driver, "nodeName": node_name, "pool": pool},
+        }
+        await place.create({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", **manifest})
+    async with DraDriver().running(place):
+        pass
+    await place.gone(RESOURCE_SLICE, "gone", seconds=90)
+    assert names(await place.all(RESOURCE_SLICE)) == {"other", "far"}

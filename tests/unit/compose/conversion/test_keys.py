@@ -62,6 +62,8 @@ VALUES: dict[str, Any] = {
     "devices.*.source": "/dev/other",
     "devices.*.target": "/dev/other",
     "devices.*.permissions": "r",
+    "gpus": [{"count": 1}],
+    "deploy.resources.reservations.devices": [{"capabilities": ["gpu"]}],
     "dns": ["192.0.2.1"],
     "expose": ["80"],
     "external_links": ["db:alias"],

@@ -28,3 +28,21 @@ async def test_patched_resources_stay_and_declared_ones_follow_the_agent():
     revision = objects.store.revision
     await register({})
     assert objects.store.revision == revision
+
+
+async def test_the_resources_of_device_plugins_go_when_the_agent_no_longer_has_them():
+    objects = ObjectStore(MemoryStore(), clock=SystemClock())
+
+    async def register(capacity: dict[str, int], healthy: int) -> list[str]:
+        message = agent.Register(name="n", capacity={"cpu": {"string": "1"}}, device_capacity=capacity)
+        message.device_allocatable.update(dict.fromkeys(capacity, healthy))
+        assert not await write_node(objects, message)
+        status = (await objects.get(NODE, "", "n")).status
+        return [each["a.io/x"].string for each in (status.capacity, status.allocatable) if "a.io/x" in each]
+
+    assert await register({"a.io/x": 1}, healthy=0) == ["1", "0"]
+    assert await register({"a.io/x": 1000}, healthy=0) == ["1000", "0"]
+    revision = objects.store.revision
+    await register({"a.io/x": 1000}, healthy=0)
+    assert objects.store.revision == revision
+    assert await register({}, healthy=0) == []
