@@ -477,7 +477,8 @@ class PodWorker(Actor[Message]):
                 self._context.reporter.record(self._pod, instruction)
             case instructions.RemovePod():
                 # A repeated deletion repeats the instruction.
-                self._finishing = self._finishing or self._spawn(self._finish())
+                if self._finishing is None or self._finishing.done():
+                    self._finishing = self._spawn(self._finish())
             case _ as never:
                 assert_never(never)
 

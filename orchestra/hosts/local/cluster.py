@@ -419,15 +419,16 @@ class LocalCluster:
         """Returns the ids of a member's process and of its descendants.
 
         An agent starts containers through a helper process, its "spawner". When not run as root, the spawner
-        forks and its first process exits, so it is no descendant of the agent. `spawners` searches /proc for
-        it by the node's "tag": a random number from the file `files.tag`, with which the spawner is marked.
+        forks and its first process exits, so it is no descendant of the agent. Nor is it one of a restarted
+        agent. `spawners` searches /proc for it by the node's "tag": a random number from the file
+        `files.tag`, with which the spawner is marked.
         """
         from orchestra_agent.runtime.launcher import SpawnerFiles
         from orchestra_agent.runtime.spawner.linux.process_tags import spawners
 
         roots = [member.pid] if member.pid else []
         files = SpawnerFiles(self.data_dir / member.name)
-        if roots and os.geteuid() and files.tag.exists():
+        if roots and (os.geteuid() or member.restarts) and files.tag.exists():
             roots += spawners(files.node_tag())
         return list(dict.fromkeys(pid for root in roots for pid in (root, *descendants(root))))
 

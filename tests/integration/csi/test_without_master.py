@@ -141,6 +141,26 @@ async def test_an_attached_volume_is_mounted_only_after_the_master_has_confirmed
     assert [list(each.names) for each in node.lists] == [[f"kubernetes.io/csi/{_NAME}^disk"]]
 
 
+async def test_a_volume_that_was_detached_meanwhile_is_staged_afresh(node: Node) -> None:
+    def attach(uid: str) -> None:
+        metadata = {"name": attachment_name(_NAME, "disk", "n1"), "uid": uid}
+        attachment = storage.VolumeAttachment(metadata=metadata, status={"attached": True})
+        node.receive(volume_attachment=attachment.SerializeToString(), synced=True)
+
+    node.is_connected = True
+    attach("first")
+    node.receive(volumes_in_use_stored=1)
+    earlier = core.Pod(metadata={"uid": "earlier"}, spec=_POD.spec)
+    await until(
+        lambda: node.manager.provide(earlier, _VOLUME, lambda: None), retry_on=(NotKnownYet, VolumeFailure)
+    )
+    attach("second")
+    node.driver.fail("NodeUnpublishVolume", Code.INTERNAL, times=1)
+    node.manager.release(earlier)
+    await node.mounted()
+    assert node.driver.sequence()[2:] == ["Unpublish", "Unpublish", "Unstage", "Stage", "Publish"]
+
+
 async def test_a_failed_republish_leaves_the_volume_mounted(node: Node) -> None:
     node.declare(requiresRepublish=True)
     path = await node.mounted()

@@ -1,8 +1,8 @@
 """Creates and removes the folders in which a CSI driver mounts volumes.
 
 Beside each mount point is a file vol_data.json, as the kubelet writes it. The agent never reads these files,
-but some drivers do. Nothing here deletes recursively, or looks into a mount: `rmdir` and `unlink` refuse a
-mount point, and `rmdir` refuses a folder with data. The functions block, and raise OSError and VolumeFailure.
+but some drivers do. Nothing here looks into a mount. A volume's folder is removed with `rmdir`, which refuses
+a mount point, and a folder with data. The functions block, and raise OSError and VolumeFailure.
 """
 
 import contextlib
@@ -15,6 +15,7 @@ from typing import Final
 
 from orchestra.objects.volumes.csi import attachment_name
 from orchestra_agent.node.kubelet_root import KubeletRoot
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.csi.specs import BLOCK_FOLDER, Target, VolumeSpec
 from orchestra_agent.volumes.failures import VolumeFailure
 
@@ -36,8 +37,12 @@ def make_staging_folder(root: KubeletRoot, spec: VolumeSpec, staging_path: str) 
 def remove_staging_folder(root: KubeletRoot, staging_path: str) -> None:
     """Removes what `make_staging_folder` has created."""
     path = root.on_node(staging_path)
-    _remove_mount_point(path)
-    if not staging_path.startswith(BLOCK_FOLDER):
+    if staging_path.startswith(BLOCK_FOLDER):
+        # Drivers keep notes in this folder, which has none of the volume's data. This stops at mounts.
+        remove_tree(path)
+        _remove_mount_point(path)
+    else:
+        _remove_mount_point(path)
         _remove_data(path.parent)
 
 

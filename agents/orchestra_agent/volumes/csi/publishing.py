@@ -5,7 +5,6 @@ polling. A failed call is repeated after a back-off, or at once when one of its 
 """
 
 import asyncio
-from collections.abc import Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -22,7 +21,7 @@ from orchestra_agent.volumes.csi.context import RETRY_MS, CsiContext, failure_me
 from orchestra_agent.volumes.csi.credentials import DriverTokens, read_secret
 from orchestra_agent.volumes.csi.driver import CALL_SECONDS, Driver, DriverError, node_service, not_registered
 from orchestra_agent.volumes.csi.expansion import VolumeExpander
-from orchestra_agent.volumes.csi.staging import stage
+from orchestra_agent.volumes.csi.staging import NO_ATTACHMENT, Attachment, is_reattached, stage
 from orchestra_agent.volumes.csi.state import NodeVolume, Presence, Publication
 from orchestra_agent.volumes.failures import SINGLE_POD_MESSAGE, VolumeFailure, describe_error
 from orchestra_agent.volumes.files.ownership import apply_fs_group
@@ -56,8 +55,7 @@ class _Inputs:
     spec: specs.VolumeSpec
     driver: Driver
     csi_driver: storage.CSIDriver | None
-    # What the driver returned when it attached the volume.
-    publish_context: Mapping[str, str]
+    attachment: Attachment
 
 
 class Publisher:
@@ -144,9 +142,9 @@ class Publisher:
             return _Obstacle(set_up_failure(why), _DRIVER_PATIENCE_SECONDS)
         if "ReadWriteOncePod" in spec.access_modes and self._is_published_for_other_pod():
             return _Obstacle(set_up_failure(SINGLE_POD_MESSAGE), _DRIVER_PATIENCE_SECONDS)
-        publish_context: Mapping[str, str] | _Obstacle = {}
+        attachment: Attachment | _Obstacle = NO_ATTACHMENT
         if not self._target.is_inline and needs_attachment(csi_driver):
-            publish_context = self._examine_attachment(pod, csi_driver)
+            attachment = self._examine_attachment(pod, csi_driver)
         elif not volume.may_be_mounted:
             # The CSIDriver with attachRequired: false may have been created after the pod.
             context.in_use.remove(volume.name)
@@ -155,9 +153,14 @@ class Publisher:
             # After the agent's restart, a running driver needs a moment to register again.
             patience = _ATTACH_PATIENCE_SECONDS if self._publication.is_resumed else _DRIVER_PATIENCE_SECONDS
             return _Obstacle(set_up_failure(not_registered(volume.driver)), patience)
-        if isinstance(publish_context, _Obstacle):
-            return publish_context
-        return _Inputs(spec, driver, csi_driver, publish_context)
+        if isinstance(attachment, _Obstacle):
+            return attachment
+        if is_reattached(volume, attachment) and any(
+            each.is_released and each.mount.may_exist for each in volume.publications.values()
+        ):
+            why = "the volume is still being unmounted for an earlier pod"
+            return _Obstacle(set_up_failure(why), _ATTACH_PATIENCE_SECONDS)
+        return _Inputs(spec, driver, csi_driver, attachment)
 
     def _is_published_for_other_pod(self) -> bool:
         """Whether another pod may still have the volume. A pod that has it already is never displaced."""
@@ -168,8 +171,8 @@ class Publisher:
 
     def _examine_attachment(
         self, pod: core.Pod, csi_driver: storage.CSIDriver | None
-    ) -> Mapping[str, str] | _Obstacle:
-        """Returns the publish context, once the volume is attached and cannot be detached any more."""
+    ) -> Attachment | _Obstacle:
+        """Returns the attachment, once the volume is attached and cannot be detached any more."""
         catalog = self._context.catalog
         volume = self._volume
         failure = partial(failure_message, "MountVolume.WaitForAttach", self._target.name)
@@ -192,7 +195,7 @@ class Publisher:
         if catalog.volumes_in_use_stored < list_id:
             why = "the volume has not yet been added to the Node's status.volumesInUse"
             return _Obstacle(failure(why), _ATTACH_PATIENCE_SECONDS)
-        return dict(attachment.status.attachmentMetadata)
+        return Attachment(attachment.metadata.uid, dict(attachment.status.attachmentMetadata))
 
     async def _mount(self, pod: core.Pod, inputs: _Inputs) -> None:
         """Makes one attempt to get the volume ready for the pod. Raises: VolumeFailure."""
@@ -200,7 +203,7 @@ class Publisher:
         name = self._target.name
         is_block = self._target.is_block
         with operation("MapVolume.SetUpDevice" if is_block else "MountVolume.MountDevice", name):
-            await stage(self._context, self._volume, inputs.driver, spec, pod, inputs.publish_context)
+            await stage(self._context, self._volume, inputs.driver, spec, pod, inputs.attachment)
         with operation("MapVolume.MapPodDevice" if is_block else "MountVolume.SetUp", name):
             if self._publication.mount.presence is not Presence.PRESENT:
                 await self._publish(pod, inputs)
@@ -228,7 +231,7 @@ class Publisher:
             volume_context |= await self._tokens.volume_context(pod, settings.tokenRequests)
         request = csi.NodePublishVolumeRequest(
             volume_id=spec.handle,
-            publish_context=inputs.publish_context,
+            publish_context=inputs.attachment.publish_context,
             # For a block volume, the kubelet passes this path also to a driver that does not stage.
             staging_target_path=self._volume.staging_path
             or (spec.staging_path if self._target.is_block else ""),

@@ -24,6 +24,7 @@ def encode(volume: NodeVolume, *, is_in_use: bool) -> bytes:
         "driver": volume.driver,
         "handle": volume.handle,
         "staging_path": volume.staging_path,
+        "attachment_uid": volume.attachment_uid,
         "is_in_use": is_in_use,
         "targets": [asdict(target) for target in volume.publications],
     }
@@ -37,6 +38,7 @@ def decode(content: bytes) -> tuple[NodeVolume, bool]:
     """
     record = json.loads(content)
     volume = NodeVolume(record["driver"], record["handle"], record["staging_path"], saved_record=content)
+    volume.attachment_uid = record.get("attachment_uid", "")
     if volume.staging_path:
         volume.staging = Mount.from_earlier_agent()
     for entry in record["targets"]:

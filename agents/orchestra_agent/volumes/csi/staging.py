@@ -6,6 +6,7 @@ lock. The functions raise VolumeFailure and OSError.
 
 import asyncio
 from collections.abc import Mapping
+from typing import Final, NamedTuple
 
 from orchestra.aio.rpc.contract import Code
 from orchestra.pb import core
@@ -18,18 +19,43 @@ from orchestra_agent.volumes.csi.specs import Capability, VolumeSpec, volume_cap
 from orchestra_agent.volumes.csi.state import NodeVolume, Presence
 
 
+class Attachment(NamedTuple):
+    """The parts of a VolumeAttachment that a mount depends on."""
+
+    uid: str
+    # What the driver returned when it attached the volume.
+    publish_context: Mapping[str, str]
+
+
+NO_ATTACHMENT: Final = Attachment("", {})
+
+
+def is_reattached(volume: NodeVolume, attachment: Attachment) -> bool:
+    """Whether the staged volume was detached while the node was unreachable, and then attached again."""
+    return volume.staging.may_exist and volume.attachment_uid not in ("", attachment.uid)
+
+
 async def stage(
     context: CsiContext,
     volume: NodeVolume,
     driver: Driver,
     spec: VolumeSpec,
     pod: core.Pod,
-    publish_context: Mapping[str, str],
+    attachment: Attachment,
 ) -> None:
     """Stages a volume, unless it is staged, is inline, or has a driver that does not stage."""
     needs_staging = Capability.STAGE_UNSTAGE_VOLUME in driver.capabilities and not spec.target.is_inline
-    if not needs_staging or volume.staging.presence is Presence.PRESENT:
+    if not needs_staging:
         return
+    if is_reattached(volume, attachment):
+        # The staged mount has lost its device. A driver would find it mounted, and report success.
+        if not any(each.mount.may_exist for each in volume.publications.values()):
+            await unstage(context, volume)
+        else:
+            volume.staging.presence = Presence.UNCERTAIN
+    if volume.staging.presence is Presence.PRESENT:
+        return
+    volume.attachment_uid = attachment.uid
     secrets = await read_secret(context.agent, spec.stage_secret)
     # Two PersistentVolumes may name one block volume. It is staged at the path of the first.
     volume.staging_path = volume.staging_path or spec.staging_path
@@ -37,7 +63,7 @@ async def stage(
     await asyncio.to_thread(folders.make_staging_folder, context.agent.root, spec, volume.staging_path)
     request = csi.NodeStageVolumeRequest(
         volume_id=volume.handle,
-        publish_context=publish_context,
+        publish_context=attachment.publish_context,
         staging_target_path=volume.staging_path,
         volume_capability=volume_capability(spec, driver.capabilities, pod),
         secrets=secrets,

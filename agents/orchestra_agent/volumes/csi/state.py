@@ -98,6 +98,8 @@ class NodeVolume:
     # The standard path at which the volume is or may be staged, or "" if it is not staged.
     staging_path: str = ""
     staging: Mount = field(default_factory=Mount)
+    # The uid of the VolumeAttachment under which the volume was staged, or "" if it had none.
+    attachment_uid: str = ""
     publications: dict[Target, Publication] = field(default_factory=dict)
     # Held during each operation, because a driver may assume that a volume has only one at a time.
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
