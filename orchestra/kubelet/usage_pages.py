@@ -61,6 +61,14 @@ CADVISOR_SERIES: Final = {
     "fs_inodes": ("fs_inodes_total", "Inodes of the disk."),
     "fs_inodes_free": ("fs_inodes_free", "Free inodes of the disk."),
     **{
+        f"psi_{resource}_{scope}_ns": (
+            f"pressure_{resource}_{state}_seconds_total",
+            f"Time in which {tasks} waited for {resource}. Pods have it only with cgroup v2.",
+        )
+        for resource in ("cpu", "memory", "io")
+        for scope, state, tasks in (("some", "waiting", "some task"), ("full", "stalled", "all tasks"))
+    },
+    **{
         f"{counter_prefix}_{counter}": (
             f"network_{direction}_{series}_total",
             f"{series.capitalize().replace('_', ' ')} in the interface's {direction} direction.",
@@ -115,7 +123,7 @@ _VOLUME_FIELDS: Final = {
     "inodesUsed": "volume_inodes_used",
 }
 # The members of the summary's objects that are left out if only CPU and memory are requested.
-_NOT_CPU_OR_MEMORY: Final = (*_DISK_BLOCKS, "network", "process_stats", "rlimit", "runtime", "volume")
+_NOT_CPU_OR_MEMORY: Final = (*_DISK_BLOCKS, "io", "network", "process_stats", "rlimit", "runtime", "volume")
 _INTERFACE_FIELDS: Final = {
     "rxBytes": "rx_bytes",
     "rxErrors": "rx_errors",
@@ -312,6 +320,9 @@ class KubeletPages:
         for name, fields in _BLOCKS.items():
             if picked := _fields_from_counters(fields, values):
                 result[name] = {"time": self._now, **picked}
+        for resource in ("cpu", "memory", "io"):
+            if pressure := _pressure(values, resource):
+                result.setdefault(resource, {"time": self._now})["psi"] = pressure
         for name, fields in _DISK_BLOCKS.items():
             if picked := _fields_from_counters(fields, values):
                 result[name] = {
@@ -320,6 +331,19 @@ class KubeletPages:
                     **picked,
                 }
         return result
+
+
+def _pressure(values: Values, resource: str) -> dict[str, dict[str, float]]:
+    """Returns a resource's pressure stall information: the total in microseconds, and averages in percent."""
+    result: dict[str, dict[str, float]] = {}
+    for scope in ("some", "full"):
+        prefix = f"psi_{resource}_{scope}"
+        if f"{prefix}_ns" in values:
+            averages = {
+                name: values.get(f"{prefix}_{name}", 0) / 100 for name in ("avg10", "avg60", "avg300")
+            }
+            result[scope] = {"total": values[f"{prefix}_ns"] // 1000, **averages}
+    return result
 
 
 def _images(pod: core.Pod) -> dict[str, str]:

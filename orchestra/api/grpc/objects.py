@@ -37,6 +37,7 @@ from orchestra.api.requests.objects import (
     list_bounded_page,
     parse_resource_version,
     parse_selectors,
+    reader_for,
     redact_deleted_secret,
     redact_unless_readable,
 )
@@ -98,11 +99,9 @@ class ObjectsService:
     async def Get(self, request: api.GetRequest, context: Context) -> bytes:
         representation = await representation_for(self._objects, "Get", request)
         representation.check_subresource(request.subresource, request.name)
-        found = await self._objects.get_encoded(
-            representation.kind,
-            representation.effective_namespace(request.namespace),
-            request.name,
-            representation.version,
+        namespace = representation.effective_namespace(request.namespace)
+        found = await reader_for(self._objects, representation.kind, namespace).get_encoded(
+            representation.kind, namespace, request.name, representation.version
         )
         return envelope(representation.kind, (await representation.convert_items([found]))[0])
 

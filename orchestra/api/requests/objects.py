@@ -12,13 +12,14 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.paging import ITEM_OVERHEAD_BYTES
 from orchestra.base.errors import BadRequest, Expired, TooManyRequests
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
-from orchestra.objects.kinds import NAMESPACE, SECRET, Kind, ObjectT
+from orchestra.objects.kinds import LEASE, NAMESPACE, SECRET, Kind, ObjectT
+from orchestra.objects.nodes import LEASE_NAMESPACE
 from orchestra.objects.selectors import Selector, parse_label_selector
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
@@ -27,6 +28,13 @@ from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore, ObjectWatch
 from orchestra.store.objects.lists.continue_tokens import revision_in
 from orchestra.store.objects.lists.lister import EncodedPage
+
+if TYPE_CHECKING:
+    from orchestra.store.objects.node_leases.reader import LeaseReader
+    from orchestra.store.objects.node_leases.watch import LeaseWatch
+
+# A watch that a client has opened.
+ClientWatch: TypeAlias = "ObjectWatch | LeaseWatch"
 
 LIST_ITEMS_DEFAULT: Final = 500
 LIST_ITEMS_MAX: Final = 5000
@@ -47,6 +55,23 @@ def parse_selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | No
     # The field names are checked against the protobuf class of a built-in kind.
     message = cast(Any, kind.message if kind.is_built_in else None)
     return label_selector, parse_field_selector(fields, message)
+
+
+def _has_node_leases(kind: Kind, namespace: str, fields: FieldSelector | None) -> bool:
+    """Whether a request may include the nodes' Leases, which are not stored."""
+    if kind is not LEASE:
+        return False
+    selected = fields.exact("metadata.namespace") if fields is not None else None
+    return (namespace or selected or LEASE_NAMESPACE) == LEASE_NAMESPACE
+
+
+def reader_for(objects: ObjectStore, kind: Kind, namespace: str) -> "ObjectStore | LeaseReader":
+    """Returns the object with which to get and list a kind for a client."""
+    if not _has_node_leases(kind, namespace, None):
+        return objects
+    from orchestra.store.objects.node_leases.reader import LeaseReader
+
+    return LeaseReader(objects)
 
 
 def parse_resource_version(resource_version: str) -> int:
@@ -114,7 +139,9 @@ async def list_bounded_page(
     limit = min(limit or LIST_ITEMS_DEFAULT, LIST_ITEMS_MAX)
     await check_continue_token(objects, kind, namespace, selection.get("continue_", ""))
     while True:
-        page = await objects.list_encoded(kind, namespace, limit=limit, **selection)
+        page = await reader_for(objects, kind, namespace).list_encoded(
+            kind, namespace, limit=limit, **selection
+        )
         fitting = await _items_that_fit(page.items, bytes_max)
         if convert is not None and len(fitting) == len(page.items):
             fitting = await _items_that_fit(await convert(fitting), bytes_max)
@@ -177,7 +204,7 @@ class Watches:
             await check_revision_readable(self._objects, "watch", kind, namespace, revision + 1)
 
     @contextmanager
-    def open(self, kind: Kind, namespace: str, **selection: Any) -> Iterator[ObjectWatch]:
+    def open(self, kind: Kind, namespace: str, **selection: Any) -> Iterator[ClientWatch]:
         """Opens a watch with `ObjectStore.watch`, and closes it afterwards.
 
         Raises: TooManyRequests, BadRequest.
@@ -189,7 +216,14 @@ class Watches:
                 f"this master already serves {limit} watches: close some, or ask another master",
                 retry_after_ms=1000,
             )
-        watch = self._objects.watch(kind, namespace, **selection)
+        stored = self._objects.watch(kind, namespace, **selection)
+        watch: ClientWatch = stored
+        if _has_node_leases(kind, namespace, selection.get("fields")):
+            from orchestra.store.objects.node_leases.watch import LeaseWatch
+
+            watch = LeaseWatch(
+                self._objects, stored, namespace, selection.get("labels"), selection.get("fields")
+            )
         kinds = self._objects.kinds
         # The kind's CustomResourceDefinition in parsed form, or None for a built-in kind.
         definition_at_start = kinds.definition(kind)

@@ -16,6 +16,7 @@ from orchestra.api.requests.objects import (
     check_revision_readable,
     parse_resource_version,
     parse_selectors,
+    reader_for,
 )
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.rendering import ObjectRenderer
@@ -80,7 +81,7 @@ class ReadHandlers:
             # This server's replica of the store has not reached that revision. `list_encoded` waits until it
             # has, or raises DeadlineExceeded. The listed object is not needed.
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
-        encoded = await self._objects.get_encoded(
+        encoded = await reader_for(self._objects, kind, target.namespace).get_encoded(
             kind, target.namespace, target.name, renderer.conversion_target
         )
         return await renderer.object_response(encoded)
@@ -103,7 +104,7 @@ class ReadHandlers:
             await check_revision_readable(
                 self._objects, "list", call.resource.stored, call.target.namespace, revision
             )
-        page = await self._objects.list_encoded(
+        page = await reader_for(self._objects, call.resource.stored, call.target.namespace).list_encoded(
             call.resource.stored,
             call.target.namespace,
             limit=limit,

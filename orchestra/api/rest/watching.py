@@ -21,7 +21,7 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.rpc.web import HttpRequest
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.waiting import first_of
-from orchestra.api.requests.objects import Watches, parse_resource_version
+from orchestra.api.requests.objects import ClientWatch, Watches, parse_resource_version
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import WRITE_TIMEOUT_SECONDS, RestCall
 from orchestra.api.rest.formats import PROTOBUF, STATUS, TABLE, YAML, ResponseFormat
@@ -31,7 +31,7 @@ from orchestra.api.rest.status import NotAcceptable, failure_status, invalid_opt
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Expired, Unavailable
 from orchestra.security.access.filters.guard import TOKEN_PROTOCOL
-from orchestra.store.objects import ObjectBatch, ObjectEvent, ObjectWatch
+from orchestra.store.objects import ObjectBatch, ObjectEvent
 
 # How often a watch asks the store to report the revision that it has reached, in order to send a bookmark.
 BOOKMARK_SECONDS: Final = 60.0
@@ -107,7 +107,7 @@ async def _stream(
     await run(lambda pieces: _write(call.request, pieces))
 
 
-def _ask_for_bookmark(watch: ObjectWatch, timers: dict[str, asyncio.TimerHandle]) -> None:
+def _ask_for_bookmark(watch: ClientWatch, timers: dict[str, asyncio.TimerHandle]) -> None:
     """Asks the store for a batch, even one without events, and schedules itself again.
 
     It is not a nested function, because that would refer to itself and keep the watch in a reference cycle.
@@ -134,7 +134,7 @@ class _EventSender:
         self._marks_initial_end = marks_initial_end and self._has_bookmarks
         self._has_sent_columns = False
 
-    async def send(self, watch: ObjectWatch, send: Send, seconds: float | None) -> None:
+    async def send(self, watch: ClientWatch, send: Send, seconds: float | None) -> None:
         """Sends events and periodic bookmarks for `seconds`, or indefinitely if that is None."""
         loop = asyncio.get_running_loop()
 

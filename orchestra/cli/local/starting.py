@@ -24,6 +24,7 @@ from orchestra.hosts.local.node_limitations import find_node_limitations, find_s
 from orchestra.hosts.local.readiness import READY_SECONDS
 from orchestra.hosts.local.records import ClusterRecord
 from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.nodes import CONTROL_PLANE_LABEL
 from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:
@@ -76,7 +77,13 @@ async def finish_start(client: "Client", cluster: ClusterRecord, progress: Progr
         note = await find_shared_ports(client, cluster.agents)
         if note:
             progress.say(note)
-    names = [node.metadata.name for node in (await client.list(NODE)).items]
+    nodes = (await client.list(NODE)).items
+    # All nodes share the masters' machine. As in kind, one of them stands for the control plane.
+    first = next(iter(cluster.agents), "")
+    for node in nodes:
+        if node.metadata.name == first and CONTROL_PLANE_LABEL not in node.metadata.labels:
+            await client.patch(NODE, "", first, {"metadata": {"labels": {CONTROL_PLANE_LABEL: ""}}}, "merge")
+    names = [node.metadata.name for node in nodes]
     if left_out := [
         name for name in names if name not in cluster.agents and (cluster.data_dir / name).is_dir()
     ]:

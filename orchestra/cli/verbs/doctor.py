@@ -20,6 +20,7 @@ from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.doctor_cluster import ClusterChecks
 from orchestra.hosts.doctor.clocks import clock_skew_findings
+from orchestra.hosts.doctor.firewalls import kubelet_port_findings
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.local_machine import (
     apply_fix,
@@ -58,6 +59,8 @@ def _machine_findings(purpose: MachinePurpose, cluster: ClusterChecks) -> list[F
     # In Orchestra, the node agent runs HAProxy as the built-in ingress controller. If the cluster has an
     # Ingress for that controller (`has_routes`), this checks HAProxy, and that ports 80 and 443 are open.
     found += route_findings(facts, purpose, has_routes=cluster.has_routes)
+    if cluster.has_scrapers and purpose.kubelet_port.role in purpose.roles:
+        found += kubelet_port_findings(facts.firewalls, purpose.kubelet_port)
     # `cluster.clock` is the offset of a master's clock from this machine's, or None if that is unknown.
     if cluster.clock is not None:
         found += clock_skew_findings(

@@ -35,6 +35,7 @@ from orchestra.objects.kinds import (
     NETWORK_POLICY,
     NODE,
     PERSISTENT_VOLUME,
+    SERVICE,
 )
 from orchestra.objects.network.exposing import addresses_of, port_of
 from orchestra.objects.network.ingress_classes import class_of, served_names
@@ -45,6 +46,11 @@ from orchestra.pb.trust_v1_pb2 import SECURE
 T = TypeVar("T")
 
 _MASTER_TIMEOUT_SECONDS: Final = 10
+# These select the Services of metrics-server and Prometheus, as their usual manifests and charts label them.
+_SCRAPER_SELECTORS = (
+    "k8s-app in (kubelet,metrics-server)",
+    "app.kubernetes.io/name in (metrics-server,prometheus)",
+)
 _INSECURE_CLUSTER: Final = Finding(
     "the cluster is open: anyone who can reach a master can run programs on every node",
     "run `orchestra cluster secure`",
@@ -63,6 +69,8 @@ class ClusterChecks:
         # Whether Orchestra's own ingress controller serves any Ingress. If so, `orchestra doctor` also checks
         # that this machine, if it is a node, can run the proxy.
         self.has_routes = False
+        # Whether a program that scrapes the kubelet's port is installed, which the firewall must let in.
+        self.has_scrapers = False
         self.findings: list[Finding] = []
         # A text for each part that could not be examined, with the reason.
         self.skipped: list[str] = []
@@ -161,6 +169,10 @@ class ClusterChecks:
             await self._fetch_or_skip(
                 "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
             )
+        for selector in _SCRAPER_SELECTORS:
+            # A user who may not list Services only loses a check of the firewall.
+            with contextlib.suppress(Forbidden):
+                self.has_scrapers |= bool((await client.list(SERVICE, labels=selector)).items)
         security = await self._fetch_or_skip("the cluster's security", client.security_status())
         # `stage` is the progress of `orchestra cluster secure`. Only at SECURE do all requests need
         # credentials.

@@ -9,10 +9,12 @@ and 443, on which a node serves Ingresses and Gateways.
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from orchestra.base.addresses import KUBELET_PORT
 from orchestra.hosts.doctor.purpose import WEB_PORTS, RolePort
+from orchestra.objects.findings.finding import Finding
 
 # A table whose text contains one of these substrings is taken to be managed by the corresponding tool.
 _OWNER_BY_MARKER = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
@@ -39,6 +41,8 @@ class FirewallChain(NamedTuple):
     has_pod_rule: bool
     # Which of the ports 80 and 443 the table has a rule for. The chain is assumed to block the others.
     web_ports: frozenset[int] = frozenset()
+    # Whether the table has a rule for the kubelet's usual port.
+    has_kubelet_rule: bool = False
 
 
 def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[FirewallChain, ...]:
@@ -77,7 +81,8 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> FirewallChain:
     web = frozenset(
         port.number for port in WEB_PORTS if any(low <= port.number <= high for low, high in ranges)
     )
-    return FirewallChain(owner, hook, chain, bool(_POD_RULE.search(table)), web)
+    has_kubelet_rule = any(low <= KUBELET_PORT <= high for low, high in ranges)
+    return FirewallChain(owner, hook, chain, bool(_POD_RULE.search(table)), web, has_kubelet_rule)
 
 
 def accept_pods_commands(firewall: FirewallChain) -> list[str]:
@@ -86,6 +91,14 @@ def accept_pods_commands(firewall: FirewallChain) -> list[str]:
         return ["firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16", "firewall-cmd --reload"]
     matches = ("iifname", "oifname") if firewall.hook == "forward" else ("iifname",)
     return [f"nft 'insert rule {firewall.chain} {match} \"orch*\" accept'" for match in matches]
+
+
+def kubelet_port_findings(firewalls: Iterable[FirewallChain], port: RolePort) -> Iterator[Finding]:
+    """Yields a finding if a firewall keeps the cluster's scrapers from the kubelet's port of this node."""
+    closed = [each for each in firewalls if each.hook == "input" and not each.has_kubelet_rule]
+    if closed and port.number == KUBELET_PORT:
+        problem = f"{closed[0].owner} has no rule for {port}, so monitoring cannot scrape this node"
+        yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
 
 
 def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort) -> str:

@@ -138,6 +138,10 @@ def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Fin
                 "stop that program" if program else "look for another tunnel: `ip -d link show type vxlan`"
             )
             yield Finding(problem, remedy, is_fatal=False)
+        elif port == purpose.kubelet_port:
+            # The agent then takes another port, which not every scraper looks up.
+            remedy = "stop that program if Prometheus' operator is to scrape this node, or set --kubelet-port"
+            yield Finding(problem, remedy, is_fatal=False)
         else:
             flag = "--listen" if port == purpose.api_port else "--peer-listen"
             which = "that program" if program else "the program (`ss -ltnp` as root names it)"

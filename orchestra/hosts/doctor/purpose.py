@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from typing import Final, NamedTuple
 
-from orchestra.base.addresses import API_PORT, PEER_PORT
+from orchestra.base.addresses import API_PORT, KUBELET_PORT, PEER_PORT
 from orchestra.base.records import dataclass
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, INSTALL_DIR, MASTER
 
@@ -57,6 +57,14 @@ class MachinePurpose:
     def peer_port(self) -> RolePort:
         return self._master_port("peer-listen", PEER_PORT, "the traffic between masters")
 
+    @property
+    def kubelet_port(self) -> RolePort:
+        """The port of the kubelet's API. Its number is 0 if the agent keeps it closed."""
+        number = str(self.flags.get(AGENT, {}).get("kubelet-port", ""))
+        return RolePort(
+            "tcp", int(number) if number.isdecimal() else KUBELET_PORT, AGENT, "the kubelet's API"
+        )
+
     def _master_port(self, flag: str, default: int, use: str) -> RolePort:
         """Returns the port of the master's HOST:PORT flag, or the default if the flag has no valid port."""
         number = self.flag(MASTER, flag).rpartition(":")[2]
@@ -74,11 +82,9 @@ class MachinePurpose:
 
         WEB_PORTS are left out, because a node can run without them. `edge.py` only warns if they are in use.
         """
-        ports = (
-            (self.api_port, self.peer_port, VXLAN_PORT)
-            if self.has_pod_network
-            else (self.api_port, self.peer_port)
-        )
+        ports = [self.api_port, self.peer_port, self.kubelet_port]
+        if self.has_pod_network:
+            ports.append(VXLAN_PORT)
         return [port for port in ports if port.role in self.roles - self.installed]
 
     def data_dir(self, role: str) -> str:

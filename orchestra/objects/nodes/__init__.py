@@ -6,5 +6,15 @@ Unlike Kubernetes, Orchestra's control plane can drain a node and then reboot it
     reboot_conditions     the conditions by which a node reports that it can reboot, and that it needs to
     maintenance_windows   the times at which an automatic reboot may begin
     images                limits the list of container images in a Node's status
+    leases                derives a node's Lease from its Node
     out_of_service        the taint for a node that is switched off
 """
+
+from typing import Final
+
+# Lists the labels that the agent has set, so that they can be removed later without touching a user's labels.
+# Every Node that an agent has registered has this annotation.
+AGENT_LABELS: Final = "orchestra.dev/agent-labels"
+# The label of the nodes on the masters' machines.
+CONTROL_PLANE_LABEL: Final = "node-role.kubernetes.io/control-plane"
+LEASE_NAMESPACE: Final = "kube-node-lease"

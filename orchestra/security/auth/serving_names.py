@@ -5,7 +5,8 @@ client that trusts the CA tells them apart only by their names, and a node repor
 address is certified only if the node's request comes from it, or if it is known to belong to nobody else. The
 second case is for nodes with several networks, and for those behind NAT or a load balancer.
 
-`api/grpc/security/serving_certificates.py` collects the facts.
+`api/grpc/security/serving_certificates.py` collects the facts. `master_nodes.py` beside it uses the same
+facts to recognize the nodes on the masters' machines.
 """
 
 from collections.abc import Collection, Iterable
@@ -69,10 +70,26 @@ def name_refusal(name: str, source: str, known: KnownHosts) -> str:
         return address_refusal(name, source, known)
     if name == CLUSTER_TLS_NAME or name in known.api_service or "svc" in name.split(".")[2:3]:
         return "it is the name of the cluster's API or of a Service"
-    is_on_a_master = _is_loopback(source) or source in known.masters
-    if name in known.masters and not is_on_a_master:
+    if name in known.masters and not is_near_master(source, known.masters):
         return f"it is a master's name, and the node connects from {source}"
     return ""
+
+
+def is_near_master(source: str, masters: Collection[str]) -> bool:
+    """Whether a connection comes from a master's machine, perhaps through a load balancer there."""
+    return _is_loopback(source) or source in masters
+
+
+def is_on_master(name: str, addresses: Iterable[str], source: str, masters: Collection[str]) -> bool:
+    """Whether a node with this name and these IP addresses shares a machine with a master."""
+    for address in addresses:
+        if _is_loopback(address):
+            # A whole cluster runs on one machine. Only the node that has the machine's name stands for it.
+            if _is_loopback(source) and name in masters:
+                return True
+        elif address in masters and (address == source or _is_loopback(source)):
+            return True
+    return False
 
 
 def _is_ip(host: str) -> bool:

@@ -78,6 +78,8 @@ _CGROUP_V1_FIELDS: Final = {
 }
 # The keys in `Counters.values` for the fields of io.stat, which only cgroup v2 has.
 _IO_FIELDS: Final = {"rbytes": "read_bytes", "wbytes": "written_bytes", "rios": "reads", "wios": "writes"}
+# The resources with pressure stall information (PSI). A pod has it only with cgroup v2.
+_PRESSURE_RESOURCES: Final = ("cpu", "memory", "io")
 # The period of a CPU limit, in microseconds.
 _CPU_PERIOD_US: Final = 100_000
 # The same for files about the whole machine.
@@ -314,6 +316,8 @@ def _node_counters(data_dir: Path) -> dict[str, int]:
                 key, factor = fields[word]
                 values[key] = int(number) * factor
     values["usage_bytes"] = total - values.pop("free_bytes", available)
+    for resource in _PRESSURE_RESOURCES:
+        values.update(pressure_counters(resource, read(f"/proc/pressure/{resource}")))
     if pids_max := read_number("/proc/sys/kernel/pid_max"):
         values["pids_max"] = pids_max
     if load := read("/proc/loadavg").split():
@@ -351,8 +355,28 @@ def _add_details(cgroups: list[_Cgroup], cgroup_folders: Mapping[str, str]) -> l
         for key in ("usage_bytes", "rss_bytes"):
             counters.values.setdefault(key, counters.values["working_set_bytes"])
         if "" in cgroup_folders:
-            devices += device_counters(counters, read(f"{cgroup_folders['']}/{cgroup.name}/io.stat"))
+            folder = f"{cgroup_folders['']}/{cgroup.name}"
+            devices += device_counters(counters, read(f"{folder}/io.stat"))
+            for resource in _PRESSURE_RESOURCES:
+                counters.values.update(pressure_counters(resource, read(f"{folder}/{resource}.pressure")))
     return devices
+
+
+def pressure_counters(resource: str, text: str) -> dict[str, int]:
+    """Parses pressure stall information, with lines like `some avg10=0.25 avg60=0.10 avg300=0.02 total=97`.
+
+    The averages become hundredths of a percent, and the total becomes nanoseconds.
+    """
+    values = {}
+    for line in text.splitlines():
+        scope, *words = line.split()
+        for word in words:
+            field, _, number = word.partition("=")
+            if field == "total":
+                values[f"psi_{resource}_{scope}_ns"] = int(number) * 1000
+            else:
+                values[f"psi_{resource}_{scope}_{field}"] = round(float(number) * 100)
+    return values
 
 
 def device_counters(owner: Counters, io_stat: str) -> Iterator[Counters]:

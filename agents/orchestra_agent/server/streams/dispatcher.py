@@ -1,6 +1,6 @@
 """Dispatches the streams that a node serves: logs, exec, attach, port-forward, image commands, volume copies.
 
-The agent (the node's daemon) accepts no connections from masters (the control plane servers). So for each
+The agent (the node's daemon) needs no connections from masters (the control plane servers). So for each
 client, the master sends a request over the agent's session (its long-lived connection). The agent then opens
 a new gRPC call with that request's id, and the master connects this call to the client.
 

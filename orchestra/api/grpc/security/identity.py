@@ -14,6 +14,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.api.grpc.security.master_nodes import label_if_on_master
 from orchestra.api.requests.tokens import (
     MOUNTED_SECONDS,
     admit_token_request,
@@ -122,6 +123,10 @@ class IdentityService:
         if credential is None or not caller.user.node:
             yield pb.Certificate()
             return
+        # An agent calls Renew on each new connection, directly, so this shows where the node is.
+        await label_if_on_master(
+            self._gate, self._objects, self._master_addresses(), caller.user.node, context.peer()
+        )
         # `authorities_version` identifies the cluster's current CA certificates, and `request.version` those
         # that the node has. If they are the same, record that in the node's credential, so that
         # administrators can see which nodes are up to date.

@@ -4,13 +4,13 @@ Kubernetes has a CertificateSigningRequest for this, which somebody must approve
 `security/auth/serving_names.py` take the place of the approval, and nothing is stored.
 """
 
-import contextlib
 from collections.abc import Iterable
 from typing import Final
 
-from orchestra.base.errors import Forbidden, NotFound, Unavailable
+from orchestra.api.grpc.security.master_nodes import hosts_of_masters, source_of
+from orchestra.base.errors import Forbidden, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import ENDPOINT_SLICE, NODE
+from orchestra.objects.kinds import NODE
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
@@ -52,12 +52,12 @@ async def issue(
     others = (each for each in nodes.list() if each.metadata.name != name)
     known = KnownHosts(
         api_service=canonical_set(gate.keys.service_hosts),
-        masters=await _hosts_of_masters(gate, objects, master_addresses),
+        masters=await hosts_of_masters(gate, objects, master_addresses),
         nodes=canonical_set(
             each.address for other in others for each in other.status.addresses if each.type != "Hostname"
         ),
     )
-    source = "127.0.0.1" if peer.startswith("unix:") else canonical(peer.rpartition(":")[0])
+    source = source_of(peer)
     address = canonical(address)
     refusals = {name: name_refusal(name, source, known), address: address_refusal(address, source, known)}
     omissions = [f"{host}: {why}" for host, why in refusals.items() if why]
@@ -71,14 +71,3 @@ async def issue(
     return pb.ServingCertificate(
         certificate=certificate + chain, expiration_seconds=_LIFETIME_SECONDS, omissions=omissions
     )
-
-
-async def _hosts_of_masters(gate: Gate, objects: ObjectStore, master_addresses: Iterable[str]) -> set[str]:
-    """Returns the names in this master's certificate, and the names and addresses of the other masters."""
-    hosts = [*gate.keys.hosts, *gate.keys.trust.masters]
-    hosts += [address.rpartition(":")[0] for address in master_addresses]
-    # This has the IP addresses of the masters that are known by DNS names.
-    with contextlib.suppress(NotFound):
-        api_endpoints = await objects.get(ENDPOINT_SLICE, "default", "kubernetes")
-        hosts += [address for endpoint in api_endpoints.endpoints for address in endpoint.addresses]
-    return canonical_set(hosts)

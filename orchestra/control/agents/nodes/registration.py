@@ -20,6 +20,7 @@ from orchestra.objects.names import (
     is_restricted_node_label,
     self_assigned_node_label,
 )
+from orchestra.objects.nodes import AGENT_LABELS
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
@@ -36,9 +37,7 @@ log = get_logger("agents")
 LABEL_HOSTNAME: Final = "kubernetes.io/hostname"
 LABEL_ARCH: Final = "kubernetes.io/arch"
 LABEL_OS: Final = "kubernetes.io/os"
-# Lists the labels that the agent has set, so that they can be removed later without touching a user's labels.
-ANNOTATION_LABELS: Final = "orchestra.dev/agent-labels"
-# The same for extended resources.
+# Lists the extended resources that the agent has declared, so that they can be removed later.
 ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
 # The Node conditions that agents may set. Only the node lifecycle controller sets Ready. Orchestra's own are:
 # PodsIsolated (pods get Linux namespaces), LimitsEnforced (resource limits take effect), POD_NETWORK (pods
@@ -178,8 +177,8 @@ def _update_labels(node: core.Node, register: agent.Register) -> bool:
     labels = node.metadata.labels
     annotations = node.metadata.annotations
     wanted_keys = ",".join(sorted(wanted))
-    stale = set(filter(None, annotations.get(ANNOTATION_LABELS, "").split(","))) - set(wanted)
-    changed = annotations.get(ANNOTATION_LABELS) != wanted_keys or any(
+    stale = set(filter(None, annotations.get(AGENT_LABELS, "").split(","))) - set(wanted)
+    changed = annotations.get(AGENT_LABELS) != wanted_keys or any(
         labels.get(key) != value for key, value in wanted.items()
     )
     if not changed:
@@ -190,7 +189,7 @@ def _update_labels(node: core.Node, register: agent.Register) -> bool:
             labels.pop(key, None)
     for key, value in wanted.items():
         labels[key] = value
-    annotations[ANNOTATION_LABELS] = wanted_keys
+    annotations[AGENT_LABELS] = wanted_keys
     return True
 
 

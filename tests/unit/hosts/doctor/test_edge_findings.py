@@ -2,7 +2,8 @@
 
 from orchestra.hosts.doctor import edge
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.doctor.firewalls import find_dropping_chains
+from orchestra.hosts.doctor.firewalls import find_dropping_chains, kubelet_port_findings
+from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.pb import core
 
 
@@ -39,6 +40,15 @@ def test_another_program_or_a_firewall_has_the_web_ports():
     assert closed("tcp dport 80 accept", "tcp dport 8443 accept") == [
         "open it on this host: `nft insert rule inet mine in tcp dport 443 accept`"
     ]
+
+
+def test_a_firewall_keeps_scrapers_from_the_kubelets_port():
+    def remedies(*rules):
+        chains = find_dropping_chains([], [":INPUT DROP [0:0]", *rules])
+        return [each.remedy for each in kubelet_port_findings(chains, MachinePurpose().kubelet_port)]
+
+    assert remedies() == ["open it on this host: `iptables -I INPUT -p tcp --dport 10250 -j ACCEPT`"]
+    assert remedies("-A INPUT -p tcp -m tcp --dport 10250 -j ACCEPT") == []
 
 
 def test_only_a_fault_of_a_proxy_that_lasts_is_reported():

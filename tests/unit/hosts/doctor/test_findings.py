@@ -70,6 +70,8 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
         ("no_module vxlan", MachinePurpose(flags={AGENT: {"network": "host"}}), ""),
         ("port tcp 00:1B9E", BOTH, "TCP port 7070"),
         ("port tcp 00:1B9E", NODE, ""),
+        ("port tcp 00:280A", NODE, "TCP port 10250, which the kubelet's API needs"),
+        ("port tcp 00:280A", MachinePurpose(flags={AGENT: {"kubelet-port": 0}}), ""),
         ("port tcp 00:1B9E", MachinePurpose(installed=frozenset([MASTER])), ""),
         ("port tcp 00:1B9E", MachinePurpose(flags={MASTER: {"listen": "[::]:8080"}}), ""),
         ("time CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, "set-ntp"),

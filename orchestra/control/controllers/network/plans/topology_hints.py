@@ -27,12 +27,17 @@ _STEP_ENDPOINTS: Final = 500
 
 
 def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
-    """Returns a node's zone and allocatable millicores, or None for an unready or control plane node."""
+    """Returns a node's zone and allocatable millicores, or None if it is unready or runs no workloads.
+
+    Kubernetes leaves out every node with the control plane's label. But Orchestra's nodes with that label run
+    ordinary pods, unless the administrator has tainted them.
+    """
     if node is None or not is_ready(node):
         return None
     labels = node.metadata.labels
     allocatable = node.status.allocatable
-    if any(label in labels for label in _CONTROL_PLANE_LABELS):
+    is_reserved = any(taint.effect != "PreferNoSchedule" for taint in node.spec.taints)
+    if is_reserved and any(label in labels for label in _CONTROL_PLANE_LABELS):
         return None
     # `string` is the text of the Quantity, such as "3500m".
     millicores = amount_of("cpu", allocatable["cpu"].string) if "cpu" in allocatable else 0
