@@ -171,9 +171,10 @@ class CapacityTracker:
                 self.assume_claim(new, node)
         elif old is not None and (new is None or volumes.SELECTED_NODE in old.metadata.annotations):
             self.forget_claim(_claim_id(old))
+        refused = refused_node(old, new)
         if old is not None and (new is None or new.spec.volumeName):
             self._refused_nodes.pop(_claim_id(old), None)
-        elif old is not None and (refused := refused_node(old, new)):
+        elif old is not None and refused:
             earlier = self.refused_nodes(old)
             # A refused node is selected again only if no other fits. The others then get another turn.
             self._refused_nodes[_claim_id(old)] = {refused} if refused in earlier else {refused, *earlier}

@@ -262,8 +262,9 @@ class Scheduler:
         """Waits until all informers have synced, except that of the pods."""
         # `budgets` is the informer of the PodDisruptionBudgets. `_volumes.informers` includes the pods' one.
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._csi_informers
-        informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others)
-        for informer in (*informers, self._volumes.attachments, self._volumes.csi_nodes):
+        for_limits = self._volumes.attachments, self._volumes.csi_nodes
+        informers: tuple[Informer, ...] = (self._nodes, self._namespaces, *others, *for_limits)
+        for informer in informers:
             if informer is not self._pods:
                 await informer.synced.wait()
 

@@ -266,13 +266,12 @@ class CauseChain:
                 self._add_missing(ObjectName(namespace, name, kind.kind), depth)
             elif health.of_claim(claim, self._volume_of(claim)).state != pb.WELL:
                 await self._explain_claim(claim, depth)
-            elif _waits_on_node(pod) and (step := await self._csi_volume_step(pod, claim)):
-                self._add_given(step, claim, depth)
-
-    def _add_given(self, step: pb.Step, obj: ApiObject, depth: int) -> None:
-        step.depth = depth
-        step.ref.CopyFrom(ObjectName.of(obj).ref)
-        self._steps.append(step)
+            elif _waits_on_node(pod):
+                step = await self._csi_volume_step(pod, claim)
+                if step is not None:
+                    step.depth = depth
+                    step.ref.CopyFrom(ObjectName.of(claim).ref)
+                    self._steps.append(step)
 
     async def _driver_step(self, pod: core.Pod, driver: str) -> pb.Step | None:
         """Explains that a pod's node lacks a CSI driver, if the caller may see that."""
