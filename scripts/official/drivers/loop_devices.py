@@ -16,8 +16,10 @@ def release(files: Iterable[Path]) -> None:
     # A device's backing path is the one inside the driver's container, so only the inode identifies the file.
     columns = "--output=NAME,BACK-MAJ:MIN,BACK-INO"
     listing = subprocess.run(["losetup", "--json", "--list", columns], capture_output=True, check=True).stdout
+    if not listing:
+        return
     devices: dict[tuple[str, int], list[Path]] = {}
-    for device in json.loads(listing)["loopdevices"] if listing else []:
+    for device in json.loads(listing)["loopdevices"]:
         backing_file = (device["back-maj:min"].strip(), int(device["back-ino"]))
         devices.setdefault(backing_file, []).append(Path(device["name"]))
     left = list(files)

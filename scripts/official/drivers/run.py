@@ -83,7 +83,8 @@ class _Results:
         if self._file.exists():
             for line in self._file.read_text().splitlines():
                 fields = json.loads(line)
-                self.by_id[ListedSpec(fields.pop("name")).id] = Result(**fields)
+                spec = ListedSpec(fields.pop("name"))
+                self.by_id[spec.id] = Result(**fields)
 
     def record(self, spec: str, result: Result, log: str) -> None:
         """Saves a result in place of any earlier one, and prints a line unless the spec has skipped itself."""

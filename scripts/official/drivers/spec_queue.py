@@ -23,7 +23,7 @@ from pathlib import Path
 from scripts.official.cluster import NotStarted
 from scripts.official.drivers.selection import Result
 
-_POLL_SECONDS = 0.5
+_POLL_SECONDS = 0.25
 # An interrupted process cleans up after its spec. Each further signal makes Ginkgo leave out more of that.
 _CLEAN_UP_SECONDS = 60
 _SIGNALS = (signal.SIGINT, signal.SIGINT, signal.SIGKILL)
@@ -112,6 +112,8 @@ class SpecQueue:
 
     def _supervise(self, worker: _Worker) -> None:
         status = worker.process.poll()
+        # A spec moves from `waiting` to `running`, so this order of looking cannot miss it.
+        is_drained = not self._files("waiting")
         taken = next((self._folder / "running").glob(f"*.{worker.process.pid}"), None)
         if taken and taken.stem != worker.spec:
             worker.spec = taken.stem
@@ -122,9 +124,12 @@ class SpecQueue:
             if taken:
                 taken.unlink()
                 self._record_crash(worker)
-            elif not worker.signals_sent and self._files("waiting"):
+            elif not worker.signals_sent and not is_drained:
                 # A process that works takes every spec that is still waiting when it passes over it.
                 raise NotStarted(f"the suite has ended although specs were waiting: see {worker.log}")
+        elif is_drained and not taken:
+            # The process has nothing left to do, but may wait for half an hour if a node is not ready.
+            os.killpg(worker.process.pid, signal.SIGKILL)
         elif taken or worker.signals_sent:
             allowed = self._spec_seconds + worker.signals_sent * _CLEAN_UP_SECONDS
             if time.monotonic() - worker.since > allowed and worker.signals_sent < len(_SIGNALS):
