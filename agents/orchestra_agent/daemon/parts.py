@@ -56,8 +56,7 @@ from orchestra_agent.server.http.loader import KubeletApi
 from orchestra_agent.server.monitoring.metering import PodMeter
 from orchestra_agent.server.streams.dispatcher import StreamServer
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.csi.contract import CsiDependencies
-from orchestra_agent.volumes.csi.loader import RECORDS_FOLDER, CsiLoader
+from orchestra_agent.volumes.csi.loader import RECORDS_FOLDER, CsiDependencies, CsiLoader
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders

@@ -142,7 +142,7 @@ async def test_an_inline_volume_is_only_published_and_may_have_a_sub_path(rig: R
     manifest = rig.pod("inline", "echo hello > /data/file", source)
     manifest["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = "a/b"
     await rig.place.output(manifest)
-    await rig.remove("inline")
+    await rig.driver.wait_for("NodeUnpublishVolume")
     (publish,) = rig.driver.requests("NodePublishVolume")
     assert rig.driver.sequence() == ["Publish", "Unpublish"]
     assert (publish.staging_target_path, dict(publish.secrets)) == ("", {"password": "two"})

@@ -21,7 +21,7 @@ from orchestra_agent.plugins.contract import CSI_PLUGIN, Plugin, PluginRefused
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.csi import publishing
-from orchestra_agent.volumes.csi.contract import CsiDependencies
+from orchestra_agent.volumes.csi.loader import CsiDependencies
 from orchestra_agent.volumes.csi.manager import CsiManager
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog

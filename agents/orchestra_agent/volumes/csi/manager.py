@@ -18,8 +18,8 @@ from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.csi import records
 from orchestra_agent.volumes.csi.context import RETRY_MS, CsiContext, failure_message
-from orchestra_agent.volumes.csi.contract import CsiDependencies
 from orchestra_agent.volumes.csi.expansion import VolumeExpander
+from orchestra_agent.volumes.csi.loader import CsiDependencies
 from orchestra_agent.volumes.csi.publishing import Publisher
 from orchestra_agent.volumes.csi.registration import DriverRegistry
 from orchestra_agent.volumes.csi.specs import inline_spec, persistent_spec
