@@ -129,17 +129,13 @@ def _gateway_suite() -> None:
 
 
 def _csi_sidecars() -> None:
-    """Builds the sidecars of CSI drivers and the snapshot controller, and copies the controller's manifests.
+    """Builds the sidecars of CSI drivers and the snapshot controller, and copies Kubernetes' add-on for it.
 
     It also builds Kubernetes' sample device plugin, which one spec of `./scripts/conformance --dra` runs.
     """
     module = ROOT / "scripts/official/csi_programs"
     folder = TOOLS / "csi-sidecars"
-    snapshotter = "github.com/kubernetes-csi/external-snapshotter"
-    manifests = {
-        "snapshot-crds": (f"{snapshotter}/client/v8", "config/crd"),
-        "snapshot-controller-manifests": (f"{snapshotter}/v8", "deploy/kubernetes/snapshot-controller"),
-    }
+    suite = module.with_name("suite")
 
     def build() -> None:
         provide("go")
@@ -148,11 +144,11 @@ def _csi_sidecars() -> None:
         )
         flags = (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/")
         _go(module, "build", *flags, "tool")
-        _go(module.with_name("suite"), "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")
-        for name, (source_module, path) in manifests.items():
-            source = run("go", "list", "-m", "-f", "{{.Dir}}", source_module, cwd=module).splitlines()[-1]
-            shutil.rmtree(folder / name, ignore_errors=True)
-            run("cp", "-R", "--no-preserve=mode", Path(source, path), folder / name)
+        _go(suite, "build", *flags, "k8s.io/kubernetes/test/images/sample-device-plugin")
+        source = run("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes", cwd=suite).splitlines()[-1]
+        add_on = folder / "snapshot-add-on"
+        shutil.rmtree(add_on, ignore_errors=True)
+        run("cp", "-R", "--no-preserve=mode", Path(source, "cluster/addons/volumesnapshots"), add_on)
 
     make_once(folder.name, module.iterdir(), build)
 

@@ -29,7 +29,7 @@ _SIDECAR_TAGS = {
     "csi-resizer": "v1.13.1",
     "csi-snapshotter": "v8.3.0",
     "livenessprobe": "v2.15.0",
-    "snapshot-controller": "v8.2.1",
+    "snapshot-controller": "v8.1.0",
 }
 
 

@@ -40,12 +40,12 @@ def cluster(
 
 
 def _install_snapshot_controller(kubeconfig: Path) -> None:
-    """Applies the manifests of the snapshot API and its controller, as a cluster's administrator does."""
-    for folder in ("snapshot-crds", "snapshot-controller-manifests"):
-        command = ["kubectl", "--kubeconfig", kubeconfig, "create", "--kustomize", images.SIDECARS / folder]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode:
-            raise NotStarted(f"kubectl could not create the {folder}: {done.stderr.strip()}")
+    """Installs Kubernetes' add-on with the snapshot CRDs and their controller, as a cluster's administrator does."""
+    add_on = images.SIDECARS / "snapshot-add-on"
+    command = ["kubectl", "--kubeconfig", kubeconfig, "create", "--recursive", "--filename", add_on]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise NotStarted(f"kubectl could not install the snapshot controller: {done.stderr.strip()}")
 
 
 def _listed_specs() -> list[ListedSpec]:
