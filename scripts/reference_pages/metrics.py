@@ -49,15 +49,16 @@ _INTRODUCTIONS: Final = {
     "`orchestra_agents_connected`. A master is one process, unless its flag `--processes` splits it into\n"
     "[several](../concepts/processes.md) to use more cores. Metrics that each process counts for itself then\n"
     f"get the label `process`, which names that process.\n\nThe table uses these terms:\n\n{_MASTER_TERMS}",
-    _AGENTS: "An agent serves these at `/metrics` of the address in its flag `--metrics-listen`. The masters' API\n"
-    "also has them at `/api/v1/nodes/NAME/proxy/metrics`, where `NAME` is the node's name. The *working set* is\n"
+    _AGENTS: "An agent serves these at `/metrics` of [the kubelet's API](kubelet-api.md), except that `prober_*` are at\n"
+    "`/metrics/probes`. It also serves `/metrics` at the address in its flag `--metrics-listen`. The kubelet's port\n"
+    "leaves out `container_*`, `pod_*`, `node_*` and `machine_*`, which its other pages have. The *working set* is\n"
     "the memory in use that the kernel cannot reclaim. The label `container_state` is `running`, `exited`\n"
     "(ended, and not to be restarted) or `created` (waiting to start or restart).\n\n"
     "The `orchestra_route*` metrics count the [requests of the node's proxy](../how-to/ingress-monitoring.md).\n"
     "`kind`, `namespace` and `route` name an Ingress, an HTTPRoute or a GRPCRoute, and are empty for the requests\n"
     "that match none. `backend` is a Service as `NAMESPACE/NAME`, or empty for a redirect or a fixed response.",
     _BOTH: "Masters and agents both serve these at `/metrics`. They describe the process that serves them.",
-    _HEALTH: "A master serves these at `/metrics/slis` of its API. They report the checks behind its health\n"
+    _HEALTH: "Masters and agents serve these at `/metrics/slis` of their APIs. They report the checks behind the health\n"
     "endpoints, such as `/readyz`. The label `name` is the check, `type` is the endpoint (`healthz`,\n"
     "`livez` or `readyz`), and `status` is `success` or `error`.",
 }
@@ -67,6 +68,7 @@ cgroup-style path, and a container's `name` is `POD_UID/CONTAINER`. A *period* i
 quota, and *the disk* is the file system of the agent's data directory."""
 # The section for the metrics of the modules with each prefix. The first match counts.
 _SECTIONS: Final = {
+    "agents/orchestra_agent/server/http/health.py": _HEALTH,
     "agents/": _AGENTS,
     "orchestra/aio/prometheus.py": _BOTH,
     "orchestra/api/rest/healthz.py": _HEALTH,
@@ -106,8 +108,7 @@ def metrics_page() -> str:
     for name, text in (("resource", node.resource()), ("cadvisor", node.cadvisor())):
         blocks += [
             f"## The kubelet's /metrics/{name}",
-            "Orchestra has no kubelet, but the masters' API serves this endpoint for each node, at\n"
-            f"`/api/v1/nodes/NAME/proxy/metrics/{name}`. A metric that the node cannot measure is left out.",
+            "This is a page of [the kubelet's API](kubelet-api.md). A metric that the node cannot measure is left out.",
             *([_CADVISOR_LABELS] if name == "cadvisor" else []),
             _table(_scraped(text)),
         ]

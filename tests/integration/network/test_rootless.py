@@ -204,6 +204,33 @@ def local_port() -> Iterator[int]:
     subprocess.run(["ip", "address", "delete", f"{OUTSIDE}/32", "dev", "lo"], check=True)
 
 
+_SCRAPE = """import http.client, ssl, sys
+account = "/var/run/secrets/kubernetes.io/serviceaccount"
+tls = ssl.create_default_context(cafile=f"{account}/ca.crt")
+for address in sys.argv[1:]:
+    node = http.client.HTTPSConnection(address, 10250, context=tls)
+    node.request("GET", "/metrics", headers={"Authorization": "Bearer " + open(f"{account}/token").read()})
+    print(node.getresponse().read().decode().split(",")[0])
+"""
+
+
+@pytest.mark.exhaustive
+def test_a_pod_reaches_the_kubelets_port_of_each_node(laptop: Laptop) -> None:
+    nodes = json.loads(laptop.orchestra("get", "nodes", "-o", "json"))["items"]
+    role = "node-role.kubernetes.io/control-plane"
+    assert [role in each["metadata"]["labels"] for each in nodes] == [True, False]
+    addresses = [each["status"]["addresses"][0]["address"] for each in nodes]
+    # The sysctl puts a pod without an image into the pod network.
+    sysctls = [{"name": "net.ipv4.tcp_syncookies", "value": "1"}]
+    made = pod("scraper", "n1", {"command": ["sleep", "1000"]}, securityContext={"sysctls": sysctls})
+    (laptop.folder / "scraper.json").write_text(json.dumps(made))
+    laptop.orchestra("apply", "-f", str(laptop.folder / "scraper.json"), "--wait")
+    assert laptop.pods()["scraper"]["podIP"].startswith("10.")
+    said = laptop.orchestra("exec", "scraper", "--", "python3", "-c", _SCRAPE, *addresses)
+    assert said.splitlines() == ["Forbidden (user=system:serviceaccount:default:default"] * 2
+    laptop.orchestra("delete", "pod", "scraper")
+
+
 def test_docker_options_work_or_are_reported(laptop: Laptop) -> None:
     options = {
         "user": "redis:nginx",

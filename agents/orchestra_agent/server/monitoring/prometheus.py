@@ -5,12 +5,13 @@ The `PodRegistry` has one *worker* for each pod of the node, which runs the pod 
 """
 
 import asyncio
+import binascii
 from collections import Counter
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics, serve_metrics
-from orchestra.base.go_x509.pem import read_bundle
+from orchestra.base.go_x509.der import DerReader
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.volumes import claim_name
@@ -122,7 +123,18 @@ def _add_client_certificate(metrics: Metrics, parts: "MeteredParts") -> None:
 
 @lru_cache(maxsize=1)
 def _expiry_seconds(chain: bytes) -> int:
-    return int(read_bundle(chain)[0].not_after.timestamp())
+    """Returns when the first certificate of a PEM chain expires, as a Unix time. Source: RFC 5280 §4.1.
+
+    A full parser would load the library `cryptography`, which would add megabytes to the agent.
+    """
+    encoded = binascii.a2b_base64(chain.split(b"-----")[2])
+    fields = DerReader(encoded, what="certificate").enter().enter()
+    # The version, the serial number, the signature's algorithm and the issuer come before the validity.
+    for _ in range(4):
+        fields.read_any()
+    validity = fields.enter()
+    validity.read_time()
+    return int(validity.read_time().timestamp())
 
 
 async def _add_volumes(metrics: Metrics, parts: "MeteredParts") -> None:

@@ -12,6 +12,8 @@ from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.kubelet import refusals
 from tests.waiting import until, until_read
 
+pytestmark = pytest.mark.exhaustive
+
 
 async def test_a_masters_node_with_a_taken_port_gets_its_label_and_another_port(tmp_path):
     with socket.create_server(("", 0)) as other:
@@ -39,7 +41,6 @@ async def test_a_cluster_without_access_control_keeps_the_port_closed():
             socket.create_connection((str(cluster.address("n1")), 10250))
 
 
-@pytest.mark.exhaustive
 async def test_every_master_renews_the_leases_in_a_watch():
     async def renewals(server: str) -> None:
         async with patient_client(server) as client, client.watch(LEASE, "kube-node-lease") as watch:

@@ -153,6 +153,7 @@ async def test_metrics_count_what_the_agent_has_done(node):
     mounts = f'operation_name="volume_mount",status="success",volume_plugin="{plugin}"'
     assert found[f"storage_operation_duration_seconds_count{{{mounts}}}"] == 1
     assert found["kubelet_certificate_manager_server_ttl_seconds"] > 13 * 24 * 3600
+    assert found["kubelet_certificate_manager_client_ttl_seconds"] > 1000 * 365 * 24 * 3600
     probes = await until(lambda: read(node.http, "/metrics/probes"))
     assert 'probe_type="Readiness",result="successful",container="c"' in probes
 
@@ -224,6 +225,7 @@ async def test_silent_connections_lock_nobody_out(node):
         assert (await exchange(node, request.encode())).endswith(b"\r\n\r\nok")
 
 
+@pytest.mark.exhaustive
 async def test_the_certificate_follows_a_new_authority(node):
     async def issuer() -> object:
         context = refusals.client_tls(IdentityFiles(node.cluster.data_dir / "n1").authorities.read_bytes())
