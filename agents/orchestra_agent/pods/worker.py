@@ -38,7 +38,7 @@ from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import ephemeral_plan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
-from orchestra_agent.pod_model.spec.configs import ConfigKey
+from orchestra_agent.pod_model.spec.configs import ConfigKey, NotKnownYet
 from orchestra_agent.pod_model.spec.devices import uses_devices
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.checkpoint_writer import CheckpointWriter
@@ -55,6 +55,7 @@ from orchestra_agent.pods.start_meter import StartMeter
 from orchestra_agent.pods.timers import Timers
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.failures import PodRejected, VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess
 from orchestra_agent.volumes.pod_volumes import PodVolumes
 from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
@@ -488,6 +489,13 @@ class PodWorker(Actor[Message]):
 
     async def _start_container(self, instruction: instructions.StartContainer) -> None:
         await self.network.wait_for_own_name(self._status.send_now)
+        name = instruction.container
+        if any(each.plan.name == name for each in self.state.ephemeral_containers):
+            try:
+                await self._volumes.provide_for_added_container(name, self.retry_blocked_starts)
+            except (VolumeFailure, NotKnownYet, PodRejected, OSError) as error:
+                await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
+                return
         await self._runner.start(instruction)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -36,6 +36,19 @@ def is_persistent(volume: core.Volume) -> bool:
     return any(volume.volumeSource.HasField(name) for name in _PERSISTENT_SOURCES)
 
 
+def used_volume_names(pod: core.Pod, only_container: str = "") -> set[str]:
+    """Returns the names of the volumes that any container, or the given one, mounts or has as a device."""
+    ephemeral = (each.ephemeralContainerCommon for each in pod.spec.ephemeralContainers)
+    names: set[str] = set()
+    containers: list[core.Container | core.EphemeralContainerCommon]
+    containers = [*pod.spec.initContainers, *pod.spec.containers, *ephemeral]
+    for container in containers:
+        if only_container in ("", container.name):
+            names.update(each.name for each in container.volumeMounts)
+            names.update(each.name for each in container.volumeDevices)
+    return names
+
+
 def hidden_volume_warnings(
     pod: core.Pod, container: core.Container, image_volumes: Sequence[str]
 ) -> Iterator[str]:

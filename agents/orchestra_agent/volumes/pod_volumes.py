@@ -33,7 +33,7 @@ from orchestra_agent.volumes.csi.loader import CsiLoader
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
 from orchestra_agent.volumes.kubelet_views import kubelet_paths
-from orchestra_agent.volumes.mounts import is_persistent, volume_root
+from orchestra_agent.volumes.mounts import is_persistent, used_volume_names, volume_root
 from orchestra_agent.volumes.persistent_volumes.pod_claims import PersistentVolumes, VolumeAccess
 from orchestra_agent.volumes.pod_views import views_of
 from orchestra_agent.volumes.sources.atomic_writer import remove_replaced, write_files
@@ -148,16 +148,34 @@ class PodVolumes:
             unsubscribe()
         if not is_provided or not self._persistent.csi_sources():
             return is_provided
-        return await self._retry_until_success(self._provide_csi, report_failure, repeat_on_change=False)
+        # As in the kubelet, a CSI volume that no container uses is not mounted.
+        provide = partial(self._provide_csi, used_volume_names(self.pod), self._changed.set)
+        return await self._retry_until_success(provide, report_failure, repeat_on_change=False)
 
-    async def _provide_csi(self) -> None:
-        """Has the drivers publish the pod's CSI volumes. Raises: VolumeFailure, NotKnownYet, PodRejected."""
+    async def provide_for_added_container(self, container: str, on_change: Callable[[], None]) -> None:
+        """Sets up the CSI volumes that an ephemeral container is the first to use. It does not wait for them.
+
+        `on_change` is called when it is worth trying again. Raises: as `_provide_csi`.
+        """
+        names = used_volume_names(self.pod, container)
+        await self._provide_csi(
+            {name for name in names if not self._directory.link(name).is_symlink()}, on_change
+        )
+
+    async def _provide_csi(self, names: set[str], on_change: Callable[[], None]) -> None:
+        """Has the drivers publish the CSI volumes among `names`.
+
+        Raises: VolumeFailure, NotKnownYet, PodRejected, OSError.
+        """
+        sources = {name: each for name, each in self._persistent.csi_sources().items() if name in names}
+        if not sources:
+            return
         if self._csi is None:
             raise VolumeFailure("this node does not support csi")
         manager = await self._csi.manager()
         from orchestra_agent.volumes.csi.pod_links import link_volumes
 
-        link_volumes(manager, self.pod, self._persistent.csi_sources(), self._directory, self._changed.set)
+        link_volumes(manager, self.pod, sources, self._directory, on_change)
 
     async def _provide_persistent(self) -> None:
         """Sets up the pod's PersistentVolumes and NFS exports. Raises: VolumeFailure, NotKnownYet."""

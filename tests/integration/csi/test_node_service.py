@@ -150,6 +150,22 @@ async def test_an_inline_volume_is_only_published_and_may_have_a_sub_path(rig: R
     assert (rig.driver.folder(publish.volume_id) / "a/b/file").read_text() == "hello\n"
 
 
+async def test_a_volume_is_mounted_only_once_a_container_uses_it(rig: Rig) -> None:
+    await rig.driver.start()
+    await rig.declare()
+    await rig.add_volume()
+    (rig.driver.folder("disk") / "file").write_text("hello")
+    manifest = rig.pod("user")
+    mounts = manifest["spec"]["containers"][0].pop("volumeMounts")
+    await rig.place.create(manifest)
+    await rig.place.until(POD, "user", is_running)
+    assert not rig.driver.calls
+    debugger = shell("cp /data/file /data/copy", name="debugger", volumeMounts=mounts)
+    await rig.place.patch(POD, "user", {"spec": {"ephemeralContainers": [debugger]}}, "ephemeralcontainers")
+    await until((rig.driver.folder("disk") / "copy").exists)
+    await rig.remove("user")
+
+
 async def test_a_volume_is_reported_in_use_from_before_its_mount_until_it_is_unstaged(rig: Rig) -> None:
     place = rig.place
     driver = rig.driver

@@ -125,10 +125,12 @@ class PersistentVolumes:
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 
     def csi_sources(self) -> dict[str, core.Volume | storage.PersistentVolume]:
-        """Returns the inline CSI volumes and the acquired CSI PersistentVolumes, by name in the pod."""
+        """Returns the inline CSI volumes and the CSI PersistentVolumes, by their names in the pod."""
         sources: dict[str, core.Volume | storage.PersistentVolume] = {}
         for volume in self._pod.spec.volumes:
-            bound = self._bound.get(volumes.claim_name(self._pod, volume))
+            claim = volumes.claim_name(self._pod, volume)
+            # `_bound` is empty for a pod that was started before the agent restarted.
+            bound = self._bound.get(claim) or self._catalog.volume_of(self._pod.metadata.namespace, claim)
             if volume.volumeSource.HasField("csi"):
                 sources[volume.name] = volume
             elif bound is not None and is_csi(bound):
