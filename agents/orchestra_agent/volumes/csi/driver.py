@@ -56,7 +56,7 @@ async def node_service(endpoint: Path) -> AsyncIterator["NodeAsyncStub"]:
         try:
             yield stub(connection.channel, csi.DESCRIPTOR.services_by_name["Node"])
         except CallError as error:
-            raise DriverError(error.code, error.cause, was_sent=error.sent) from None
+            raise DriverError(error.code, error.details or error.cause, was_sent=error.sent) from None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
