@@ -21,7 +21,7 @@ from orchestra_agent.pod_model.spec.environment import expand, unknown_reference
 from orchestra_agent.runtime.contract import VolumeMount
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.files.subpath import make_subpath
+from orchestra_agent.volumes.files.subpath import check_subpath, make_subpath
 from orchestra_agent.volumes.node_logs import resolve_host_path
 from orchestra_agent.volumes.sources.contents import has_generated_files, is_secret
 from orchestra_agent.volumes.sources.host_path import check_shared, check_visible
@@ -175,12 +175,16 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
         check_visible(root, spawner_root)
     # Other kinds of volumes may be mounted only in the spawner's namespace.
     path_for_agent = str(root) if kind == "node" else f"{spawner_root}{root}"
-    if subpath and not os.path.lexists(f"{path_for_agent}/{subpath}"):
+    if subpath:
+        is_missing = not os.path.lexists(f"{path_for_agent}/{subpath}")
         is_image_volume = not kind
-        if is_image_volume:
+        if is_missing and is_image_volume:
             raise VolumeFailure(f"the image has no {subpath}")
         try:
-            make_subpath(path_for_agent, subpath)
+            if is_missing:
+                make_subpath(path_for_agent, subpath)
+            else:
+                _check_existing_subpath(root, path_for_agent, subpath)
         except VolumeFailure as error:
             raise VolumeFailure(f"subPath {subpath} {error}") from None
     if kind == "node" and spawner_root and mount.mountPropagation == "Bidirectional":
@@ -189,6 +193,20 @@ def _prepare_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str
             check_shared(root / subpath)
         except VolumeFailure as error:
             raise VolumeFailure(f"mountPropagation cannot be Bidirectional: {error}") from None
+
+
+def _check_existing_subpath(root: Path, path_for_agent: str, subpath: str) -> None:
+    """Raises VolumeFailure if a symlink leads the subPath out of the volume.
+
+    The spawner checks this again, without a race, when it mounts the path. But its refusal counts as a failed
+    run of the container. After a refusal here the container waits with CreateContainerConfigError, as with a
+    kubelet.
+    """
+    if path_for_agent != str(root):
+        check_subpath(path_for_agent, subpath)
+    # In a hostPath volume, an absolute symlink may well stay inside, such as /var/run in the volume "/".
+    elif not Path(os.path.realpath(root / subpath)).is_relative_to(os.path.realpath(root)):
+        raise VolumeFailure("leads out of the volume by a symlink")
 
 
 def devices_of(pod: core.Pod, container: core.Container, directory: PodDirectory) -> dict[str, VolumeMount]:

@@ -29,6 +29,12 @@ def make_subpath(root: str, path: str) -> None:
     os.close(_open(root, path, make=True))
 
 
+def check_subpath(root: str, path: str) -> None:
+    """Raises VolumeFailure if a relative path leads out of the volume. The path need not exist."""
+    with contextlib.suppress(FileNotFoundError):
+        os.close(_open(root, path, make=False))
+
+
 def read_subpath(root: str, path: str, bytes_max: int) -> bytes:
     """The content of a file in a volume. Raises: VolumeFailure, OSError."""
     fd = _open(root, path, make=False)

@@ -106,6 +106,21 @@ def test_symlinks_that_lead_out_are_not_followed(place: PodDirectory, target: st
         mounts_of(found, found.spec.containers[0], place, {})
 
 
+@pytest.mark.parametrize("spawner_root", ["", "/proc/self/root"])
+@pytest.mark.parametrize("target", ["../", "/bin", "/bin/sh", "/bin/missing"])
+def test_a_sub_path_that_is_a_symlink_must_stay_inside(
+    place: PodDirectory, target: str, spawner_root: str
+) -> None:
+    (place.volume("data") / "link").symlink_to(target)
+    (place.volume("data") / "real").mkdir()
+    (place.volume("data") / "alias").symlink_to("real")
+    inside = pod("alias")
+    assert mounts_of(inside, inside.spec.containers[0], place, {}, spawner_root)
+    outside = pod("link")
+    with pytest.raises(VolumeFailure, match="subPath link leads out of the volume"):
+        mounts_of(outside, outside.spec.containers[0], place, {}, spawner_root)
+
+
 def test_a_sub_path_gets_the_mode_of_its_volume(place: PodDirectory) -> None:
     found = pod("a/b")
     mounts_of(found, found.spec.containers[0], place, {})
