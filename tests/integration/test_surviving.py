@@ -76,6 +76,27 @@ async def test_a_node_that_was_restarted_starts_its_pods_without_a_master(tmp_pa
     assert lines(marks).count("once sesame") == 1
 
 
+async def test_a_finished_pod_does_not_run_again_when_a_power_cut_has_lost_its_status(tmp_path: Path) -> None:
+    marks = tmp_path / "marks"
+    async with serving() as master:
+        given = settings(master, tmp_path, stop_pods_on_exit=False, master_wait_seconds=0.1)
+        async with running(given):
+            await master.client.create(pod("once", ["sh", "-c", f'echo ran >> "{marks}"'], "Never"))
+            finished = await seen(master, "once", lambda p: p.status.phase == "Succeeded")
+        await rebooted(given.data_dir)
+        outdated = core.Pod(metadata=finished.metadata, spec=finished.spec, status={"phase": "Pending"})
+        (given.data_dir / f"kept/pod-{finished.metadata.uid}").write_bytes(outdated.SerializeToString())
+        async with Cuttable(master.address) as way:
+            way.cut()
+            async with running(replace(given, masters=[way.address], stop_pods_on_exit=True)) as agent:
+                agent.parts.updates.start_stored()
+                assert not len(agent.parts.registry)
+                way.repair()
+                await until(lambda: len(agent.parts.registry))
+                assert agent.parts.registry.reports()[0].status.phase == "Succeeded"
+    assert lines(marks) == ["ran"]
+
+
 async def test_a_cloned_node_is_refused_and_runs_no_copies(tmp_path: Path) -> None:
     marks = tmp_path / "marks"
     async with serving() as master:

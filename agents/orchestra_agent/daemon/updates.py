@@ -122,6 +122,9 @@ class UpdateHandler:
         for uid, pod in tuple(self._stored.items()):
             if pod.metadata.HasField("deletionTimestamp") or is_static(pod):
                 continue
+            if pod.spec.restartPolicy == "Never" and pod.status.phase in ("", "Pending"):
+                # It may have run just before a power cut, which only the master would know.
+                continue
             if self._registry.get(uid) is None:
                 log.info(
                     "starting a pod without a master", pod=f"{pod.metadata.namespace}/{pod.metadata.name}"
@@ -144,14 +147,15 @@ class UpdateHandler:
                 )
 
     def _start(self, pod: core.Pod) -> None:
-        """Starts a pod. If its status was saved on disk, that is used, as it is newer than the master's."""
+        """Starts a pod, or continues it from the later of its statuses on disk and at the master."""
         # This imports the pods' state machine, which a node without pods does not need.
         from orchestra_agent.pod_model.lifecycle import checkpoint
 
         stored = self._stored.pop(pod.metadata.uid, None)
         with_status = pod
         if stored is not None and stored is not pod:
-            with_status = core.Pod(metadata=pod.metadata, spec=pod.spec, status=stored.status)
+            status = checkpoint.later_status(stored.status, pod.status)
+            with_status = core.Pod(metadata=pod.metadata, spec=pod.spec, status=status)
         now_ns = self._context.clock.wall_ns()
         # This rebuilds the pod's state machine from its status, or returns None if the pod has never run.
         machine = checkpoint.machine_from_status(

@@ -209,6 +209,23 @@ def machine_from_status(
     return machine
 
 
+def later_status(on_disk: core.PodStatus, in_api: core.PodStatus) -> core.PodStatus:
+    """Returns the status that shows more of a pod's life, or `on_disk` if both show as much.
+
+    Either can be outdated after a reboot. The API lacks the changes from while no master was reachable, and
+    the disk lacks those of the last moments before a power cut.
+    """
+    return max(on_disk, in_api, key=_progress)
+
+
+def _progress(status: core.PodStatus) -> tuple[bool, int, int]:
+    """Returns whether a pod has finished, how many runs have begun, and how many containers have exited."""
+    started = [each for each in (*status.initContainerStatuses, *status.containerStatuses) if each.containerID]
+    runs = sum(each.restartCount + 1 for each in started)
+    exited = sum(each.state.HasField("terminated") for each in started)
+    return status.phase in FINISHED, runs, exited
+
+
 def addresses_in(status: core.PodStatus) -> tuple[str, ...]:
     """Returns the IP addresses in a pod's status, or none if the pod just uses its node's address."""
     return tuple(each.ip for each in status.podIPs) if status.podIP != status.hostIP else ()

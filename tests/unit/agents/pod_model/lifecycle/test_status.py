@@ -1,5 +1,7 @@
 """Pod statuses and checkpoints."""
 
+import itertools
+
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND as NS
@@ -269,6 +271,16 @@ def test_after_a_reboot_a_pod_is_reported_at_once_as_not_ready_and_keeps_its_add
         assert any(isinstance(each, ReportStatus) for each in restarted.begin(NOW))
         found.status.CopyFrom(status_of(restarted.state, found, FACTS, core.PodStatus(), NOW.wall_ns))
         assert (condition(found.status, "Ready").status, found.status.podIP) == ("False", "10.244.0.7")
+
+
+def test_after_a_reboot_the_later_of_the_statuses_on_disk_and_in_the_api_applies() -> None:
+    found = pod("OnFailure")
+    in_order = [status(found, OPENED), status(found, OPENED, STARTED), status(found, OPENED, STARTED)]
+    in_order[-1].containerStatuses[0].restartCount = 1
+    in_order.append(status(found, OPENED, STARTED, ended(0, "a")))
+    for earlier, later in itertools.combinations(in_order, 2):
+        assert checkpoint.later_status(earlier, later) is later
+        assert checkpoint.later_status(later, earlier) is later
 
 
 def test_init_containers_run_again_after_a_reboot() -> None:
