@@ -6,13 +6,12 @@ the worker calls `run_ended` and `release`.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
-from orchestra.objects.pods.isolation import NAMESPACES
+from orchestra.objects.pods.isolation import NAMESPACES, is_confined
 from orchestra.objects.pods.restrictions import has_user_namespace
-from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import core
 from orchestra_agent.plugins.cdi import bundles, nvidia
 from orchestra_agent.plugins.cdi.edits import ContainerEdits
@@ -103,15 +102,27 @@ class PodDevices:
                 # A release without DRA has started the pod.
                 await claims.prepare(self._pod)
             names += claims.cdi_devices(self._uid, container)
-        # What a plugin or a driver has granted replaces the container's own wish, which in CUDA's images is
-        # "all".
-        if not names and has_nvidia_runtime(self._pod) and not is_static(self._pod):
-            names = nvidia.visible_devices({**spec.environment, **dict(edits.env)})
+        # The devices of a plugin or a driver replace the container's variable, which CUDA images set to "all".
+        if not names and has_nvidia_runtime(self._pod):
+            names = self._gpus_in_variable(container.name, {**spec.environment, **dict(edits.env)})
         edits = edits.without({each.name for each in container.env}, {each.target for each in spec.mounts})
         async with self._using_bundles:
             return await asyncio.to_thread(
                 self._inject, spec, edits, names, self._bundle(container.name, run)
             )
+
+    def _gpus_in_variable(self, container: str, environment: Mapping[str, str]) -> list[str]:
+        """Returns the GPUs that a container takes without a plugin's consent. Raises: DeviceFailure."""
+        if not is_confined(self._pod):
+            return nvidia.requested_by_container(environment)
+        # These may be other pods' GPUs. Pod Security also forbids the other ways to name a node's device.
+        if nvidia.visible_devices(environment):
+            message = (
+                f"{nvidia.VISIBLE_DEVICES} of the container {container} is ignored, because the namespace "
+                "enforces Pod Security: give the container a limit of nvidia.com/gpu"
+            )
+            self._context.record(self._pod, "Warning", "FieldIgnored", message)
+        return []
 
     def _inject(
         self, spec: ContainerSpec, edits: ContainerEdits, names: list[str], bundle: Path

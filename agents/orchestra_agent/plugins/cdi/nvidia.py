@@ -10,9 +10,14 @@ Source: NVIDIA/nvidia-container-toolkit, internal/modifier/cdi.go; NVIDIA/k8s-de
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from orchestra_agent.plugins.contract import DeviceFailure
+
 VISIBLE_DEVICES: Final = "NVIDIA_VISIBLE_DEVICES"
 # The kind of the spec that `nvidia-ctk cdi generate` writes. It names each GPU by its index and its UUID.
 _KIND: Final = "nvidia.com/gpu"
+# The kinds that a container may name itself. NVIDIA's runtime accepts any kind, which lets a pod take the
+# devices of all vendors, and those that a DRA driver has prepared for other pods.
+_REQUESTABLE_KINDS: Final = (_KIND, "management.nvidia.com/gpu")
 # With the strategy `volume-mounts`, the plugin sets the variable to this folder, and mounts a file in it for
 # each GPU.
 _DEVICE_LIST_FOLDER: Final = "/var/run/nvidia-container-devices"
@@ -32,6 +37,15 @@ def visible_devices(environment: Mapping[str, str], plugin_mounts: Iterable[str]
     if "void" in ids or "none" in ids:
         return []
     return [each if "=" in each else f"{_KIND}={each}" for each in ids if each]
+
+
+def requested_by_container(environment: Mapping[str, str]) -> list[str]:
+    """Returns the GPUs that a container's own or its image's variable asks for. Raises: DeviceFailure."""
+    names = visible_devices(environment)
+    for name in names:
+        if name.partition("=")[0] not in _REQUESTABLE_KINDS:
+            raise DeviceFailure(f"{VISIBLE_DEVICES} may name only NVIDIA's GPUs, and {name:.200} is none")
+    return names
 
 
 def advice(devices: Iterable[str]) -> str:

@@ -9,6 +9,7 @@ import pytest_asyncio
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
 from orchestra.objects.kinds import NODE, POD, RESOURCE_CLAIM, RESOURCE_SLICE
+from orchestra.objects.pods.isolation import CONFINED
 from orchestra.pb import pod_resources_pb2
 from orchestra_agent.plugins.sockets import PluginConnection
 from tests.conformance.place import is_over, is_running, names
@@ -210,6 +211,25 @@ async def test_nvidias_variable_selects_cdi_devices(place, tmp_path):
             place.output(job("allocated", wanting(plugin, 1, show), runtimeClassName="nvidia")),
         )
     assert outputs == ["[]\n", "[all]\n", "[GPU-1]\n"]
+
+
+async def test_nvidias_variable_gives_no_devices_under_pod_security_and_none_of_other_vendors(place):
+    named = {"metadata": {"name": "nvidia-cdi"}, "handler": "nvidia-cdi"}
+    await place.create({"apiVersion": "node.k8s.io/v1", "kind": "RuntimeClass", **named})
+    write_spec("management", "management.nvidia.com/gpu", {"all": {"env": ["TAKEN=1"]}})
+    write_spec("foreign", "example.com/foreign", {"all": {"env": ["TAKEN=1"]}})
+
+    def taking(name, kind):
+        env = [{"name": "NVIDIA_VISIBLE_DEVICES", "value": f"{kind}=all"}]
+        return job(name, app("echo [$TAKEN]", env=env), runtimeClassName="nvidia-cdi")
+
+    await place.create(taking("foreign", "example.com/foreign"))
+    await until_event(place, "foreign", "Failed", "may name only NVIDIA's GPUs")
+    # Admission sets this annotation in a namespace that enforces the level.
+    confined = taking("confined", "management.nvidia.com/gpu")
+    confined["metadata"]["annotations"] = {CONFINED: "baseline"}
+    assert await place.output(confined) == "[]\n"
+    await until_event(place, "confined", "FieldIgnored", "enforces Pod Security")
 
 
 async def allocated_claim(place, name):
