@@ -38,11 +38,16 @@ def inject(
     mounts = {mount.container_path: _volume_mount(mount, root) for mount in edits.mounts}
     kept = [mount for mount in spec.mounts if os.path.normpath(mount.target) not in mounts]
     spec = replace(spec, mounts=(*kept, *mounts.values()))
-    if not edits.devices and not edits.hooks:
+    if spec.docker is not None:
+        # Docker options may fill an empty volume with the image's files. That volume may have been replaced.
+        populate = [path for path in spec.docker["populate"] if os.path.normpath(path) not in mounts]
+        spec = replace(spec, docker={**spec.docker, "populate": populate})
+    if not (edits.devices or edits.hooks or mounts):
         return spec
     nodes = {node.path: node for listed in edits.devices for node in _expanded(listed, root)}
     settings: EditSettings = {
         "devices": [_device_file(node, root, spec.security or Security()) for node in nodes.values()],
+        "mount_targets": list(mounts),
         "hooks": [
             {
                 "stage": hook.stage,

@@ -87,6 +87,10 @@ async def test_only_its_pod_can_open_a_device(place, tmp_path):
         plugin.answer = {"devices": [{"host_path": str(tmp_path), "container_path": "/dev/folder"}]}
         assert await place.output(job("folder", wanting(plugin, 1, "ls /dev/folder"))) == "0\n1\n"
 
+        plugin.answer = {"mounts": [{"host_path": str(tmp_path / "1"), "container_path": "/mounted"}]}
+        reading = await place.output(job("mounted", wanting(plugin, 1, "cat /mounted 2>&1; true")))
+        assert reading.strip().endswith(DENIED)
+
         plugin.answer = {"error": "it is on fire"}
         await place.create(job("unlucky", wanting(plugin, 1, "true")))
         assert "it is on fire" in (await place.until(POD, "unlucky", is_over)).status.message

@@ -342,7 +342,9 @@ class Forker(Serializable):
         if not security or security["privileged"]:
             return
         group = cgroups.group_of(config["container"])
-        rules = device_rules.rules_of(security["devices"], config["mounts"], config["agent"])
+        of_plugins = config["edits"]["mount_targets"] if config["edits"] is not None else ()
+        own_mounts = [mount for mount in config["mounts"] if mount[1] not in of_plugins]
+        rules = device_rules.rules_of(security["devices"], own_mounts, config["agent"])
         if config["docker"] is not None:
             rules += config["docker"]["device_rules"]
         if config["edits"] is not None:

@@ -136,9 +136,12 @@ class HookSettings(TypedDict):
 
 
 class EditSettings(TypedDict):
-    """The container edits of devices that are no variables, mounts or groups: see `containers/edits.py`."""
+    """What a device plugin or a CDI spec adds to a container: see `containers/edits.py`."""
 
     devices: Sequence[DeviceFile]
+    # The targets of the added mounts, which are among the request's `mounts`. Unlike a hostPath below /dev,
+    # such a mount does not let the container open the devices in it.
+    mount_targets: Sequence[str]
     hooks: Sequence[HookSettings]
     # If there are hooks, an existing folder with a config.json and an empty directory `rootfs`.
     bundle: str

@@ -136,7 +136,7 @@ class StartOptions(TypedDict):
     security: SecuritySettings | None
     # None for a container without Docker options.
     docker: DockerSettings | None
-    # None unless a device plugin or a CDI spec gives the container device files or hooks.
+    # None unless a device plugin or a CDI spec gives the container device files, mounts or hooks.
     edits: EditSettings | None
 
 
