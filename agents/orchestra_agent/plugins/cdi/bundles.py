@@ -11,7 +11,7 @@ Source: the OCI runtime specification, "Filesystem Bundle" and "POSIX-platform H
 import json
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -31,8 +31,14 @@ def state_of(bundle: Path) -> dict[str, str]:
     return {"ociVersion": _OCI_VERSION, "id": bundle.name, "bundle": str(bundle)}
 
 
-def create(bundle: Path, spec: ContainerSpec, hooks: Sequence["HookSettings"]) -> None:
-    """Writes a bundle. Blocks. Raises: OSError."""
+def create(
+    bundle: Path, spec: ContainerSpec, hooks: Sequence["HookSettings"], device_variables: Mapping[str, str]
+) -> None:
+    """Writes a bundle. Blocks. Raises: OSError.
+
+    Of the container's variables it has only `device_variables`, which plugins and CDI specs have set. The
+    others, like the program's arguments, may come from Secrets, and must not steer a hook that runs as root.
+    """
     by_stage: dict[str, list[object]] = {}
     for hook in hooks:
         env = [f"{name}={value}" for name, value in hook["env"].items()]
@@ -42,8 +48,8 @@ def create(bundle: Path, spec: ContainerSpec, hooks: Sequence["HookSettings"]) -
         "ociVersion": _OCI_VERSION,
         "root": {"path": str(bundle / "rootfs")},
         "process": {
-            "args": list(spec.argv),
-            "env": [f"{name}={value}" for name, value in spec.environment.items()],
+            "args": list(spec.argv[:1]),
+            "env": [f"{name}={value}" for name, value in device_variables.items()],
             "cwd": spec.working_directory,
         },
         "mounts": [
@@ -51,7 +57,6 @@ def create(bundle: Path, spec: ContainerSpec, hooks: Sequence["HookSettings"]) -
         ],
         "hooks": by_stage,
     }
-    # The variables may come from Secrets.
     bundle.mkdir(0o700, parents=True, exist_ok=True)
     (bundle / "rootfs").mkdir(exist_ok=True)
     (bundle / "config.json").write_text(json.dumps(config))

@@ -62,7 +62,7 @@ def inject(
         "state": bundles.state_of(bundle),
     }
     if edits.hooks:
-        bundles.create(bundle, spec, settings["hooks"])
+        bundles.create(bundle, spec, settings["hooks"], dict(edits.env))
     return replace(spec, edits=settings)
 
 

@@ -21,7 +21,7 @@ _HOOK_STAGES: Final = (
     "poststart",
     "poststop",
 )
-# The default and the highest timeout of a hook. The whole start of a container may take 30 s.
+# The default and the highest timeout of a hook. The whole start of a container has a timeout too.
 _HOOK_SECONDS_MAX: Final = 25
 _ID_MAX: Final = 2**31 - 1
 # The most entries in one list. Without a limit, YAML aliases could make a small file take very long.

@@ -152,6 +152,7 @@ async def test_a_cdi_spec_edits_the_container_and_runs_its_hooks(place, tmp_path
         "root=$(grep -o 'root\": [^}]*' $bundle/config.json | cut -d'\"' -f5)"
     )
     create = f"{record}; {find_root}; test -f $root/opt/lib || exit 1; cp $root/opt/lib $root/copied"
+    create += f"; cp $bundle/config.json {tmp_path}"
     hooks = [
         hook(
             "createContainer", f"{create}; mkdir $root/m; mount -t tmpfs m $root/m; echo mounted >$root/m/f"
@@ -187,6 +188,8 @@ async def test_a_cdi_spec_edits_the_container_and_runs_its_hooks(place, tmp_path
         await until(lambda: "stopped" in states.read_text())
         statuses = [json.loads(line)["status"] for line in states.read_text().splitlines()]
         assert statuses == ["creating", "creating", "running", "stopped"]
+        process = json.loads((tmp_path / "config.json").read_text())["process"]
+        assert (process["args"][1:], process["env"]) == ([], ["OWN=spec"])
 
         plugin.answer = {"cdi_devices": [{"name": "example.com/failing=bad"}]}
         await place.create(job("hook-fails", wanting(plugin, 1, "true")))
