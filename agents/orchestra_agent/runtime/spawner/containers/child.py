@@ -161,18 +161,20 @@ def run(
         begin(node_for_build, config)
         process_tags.set_tag(tag)
         streams.use(*stdio)
-        if security["apparmor"]:
+        edits = None
+        if config["edits"] is not None:
+            from orchestra_agent.runtime.spawner.containers.edits import Edits
+
+            edits = Edits(config["edits"], config, root_id=users.first_id if users else 0)
+        has_create_hooks = node_for_build is not None and edits is not None and edits.has_create_hooks
+        # Hooks would inherit the profile, which denies them mounts. With hooks, it is set after they have run.
+        if security["apparmor"] and not has_create_hooks:
             step = "appArmorProfile"
             apparmor.confine_next_program(security["apparmor"])
         step = "namespaces"
         for fd, kind in namespaces:
             syscalls.setns(fd, kind)
         docker = None
-        edits = None
-        if config["edits"] is not None:
-            from orchestra_agent.runtime.spawner.containers.edits import Edits
-
-            edits = Edits(config["edits"], config, root_id=users.first_id if users else 0)
         if node_for_build is not None and pod is not None:
             step = "volumes"
             if config["docker"] is not None:
@@ -206,12 +208,15 @@ def run(
         if mount_namespace >= 0:
             # This also sets the root to the container's `/`, even if its program has called chroot since.
             syscalls.setns(mount_namespace, syscalls.CLONE_NEWNS)
-        elif node_for_build is not None and edits is not None and edits.has_create_hooks:
+        elif node_for_build is not None and edits is not None and has_create_hooks:
             node_root_fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
             rootfs.enter(node_for_build, volumes, docker, edits.create_devices, keeps_node_root=True)
             step = "CDI"
             with rootfs.seen_from_node(node_root_fd, edits.root_for_hooks):
                 edits.run_create_hooks()
+                if security["apparmor"]:
+                    step = "appArmorProfile"
+                    apparmor.confine_next_program(security["apparmor"])
         elif node_for_build is not None:
             rootfs.enter(node_for_build, volumes, docker, edits.create_devices if edits else None)
         # Set for a container with an image and `tty: true`. Its terminal is created in its own /dev/pts.
