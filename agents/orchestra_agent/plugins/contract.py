@@ -43,7 +43,7 @@ class PluginHandler(Protocol):
     """Takes on the plugins of one type. Calls about different sockets may run concurrently."""
 
     async def register(self, plugin: Plugin) -> None:
-        """Starts to use a plugin. Raises: OrchestraError or CallError, and is then called again later."""
+        """Starts to use a plugin. After an OrchestraError, CallError or OSError it is called again."""
         ...
 
     async def unregister(self, plugin: Plugin) -> None:

@@ -24,7 +24,7 @@ from orchestra.base.records import dataclass
 from orchestra.pb import plugin_registration_pb2 as pb
 from orchestra_agent.node.folder_watch import FolderWatch
 from orchestra_agent.node.kubelet_root import KubeletRoot
-from orchestra_agent.plugins.contract import Plugin, PluginHandler
+from orchestra_agent.plugins.contract import Plugin, PluginHandler, PluginRefused
 from orchestra_agent.plugins.sockets import PluginConnection
 
 if TYPE_CHECKING:
@@ -140,12 +140,10 @@ class PluginRegistrar:
         while not removed.is_set():
             try:
                 plugin, handler = await self._register(socket)
-            except (CallError, OrchestraError, OSError) as error:
+            except Exception as error:  # noqa: BLE001 - it would end the tasks of all other plugins
                 if str(error) != logged:
                     logged = str(error)
-                    # A plugin that was killed leaves its socket behind, which is no fault.
-                    write_log = log.info if isinstance(error, CallError) else log.warning
-                    write_log("cannot register a plugin", socket=socket.name, why=error)
+                    _log_failure(socket, error)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(backoff.next_ms() / 1000):
                         await removed.wait()
@@ -162,12 +160,12 @@ class PluginRegistrar:
                 connection.channel, pb.DESCRIPTOR.services_by_name["Registration"]
             )
             info = await calls.GetInfo(pb.InfoRequest(), timeout=_CALL_SECONDS)
-            endpoint = self._root.on_node(info.endpoint.removeprefix("unix://")) if info.endpoint else socket
-            plugin = Plugin(info.type, info.name, endpoint, tuple(info.supported_versions), socket)
             try:
+                endpoint = self._endpoint(info.endpoint) if info.endpoint else socket
+                plugin = Plugin(info.type, info.name, endpoint, tuple(info.supported_versions), socket)
                 handler = await self._handler_for(info.type)
                 await handler.register(plugin)
-            except (CallError, OrchestraError) as error:
+            except (CallError, OrchestraError, OSError) as error:
                 # node-driver-registrar exits when it is told of a failure, so this call may fail too.
                 with contextlib.suppress(CallError):
                     status = pb.RegistrationStatus(error=str(error))
@@ -180,3 +178,20 @@ class PluginRegistrar:
                 await handler.unregister(plugin)
                 raise
             return plugin, handler
+
+    def _endpoint(self, address: str) -> Path:
+        """Returns the real path of the socket that a plugin names. Raises: PluginRefused."""
+        path = address.removeprefix("unix://")
+        if not path.startswith("/") or "\0" in path:
+            raise PluginRefused(f"the endpoint {address[:200]!r} is not the absolute path of a socket")
+        return self._root.on_node(path)
+
+
+def _log_failure(socket: Path, error: Exception) -> None:
+    if isinstance(error, CallError):
+        # A plugin that was killed leaves its socket behind, which is no fault.
+        log.info("cannot register a plugin", socket=socket.name, why=error)
+    elif isinstance(error, (OrchestraError, OSError)):
+        log.warning("cannot register a plugin", socket=socket.name, why=error)
+    else:
+        log.error("cannot register a plugin because of a bug", error, socket=socket.name)

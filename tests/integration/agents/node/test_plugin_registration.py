@@ -43,6 +43,9 @@ class Handler:
         return self
 
     async def register(self, plugin):
+        if plugin.name == "crashing":
+            self.calls.append(("crash",))
+            raise ValueError("a bug")
         if self.refusals:
             self.refusals -= 1
             raise PluginRefused("not yet")
@@ -115,6 +118,18 @@ async def test_a_refused_plugin_is_told_why_and_tried_again(root, handler):
     async with serving(folder / "unknown.sock", unknown), serving(folder / "known.sock", known):
         await until(lambda: known.statuses == ["not yet", True] and unknown.statuses)
     assert unknown.statuses[0] == 'the plugin type "Other" is not one of CSIPlugin'
+
+
+async def test_faulty_plugins_do_not_disturb_the_others(root, handler):
+    folder = root.path / "plugins_registry"
+    good = Registrar(type="CSIPlugin", name="good")
+    lying = Registrar(type="CSIPlugin", name="lying", endpoint="/a\0b")
+    async with serving(folder / "good.sock", good), serving(folder / "lying.sock", lying):
+        await until(lambda: good.statuses and lying.statuses)
+        async with serving(folder / "crashing.sock", Registrar(type="CSIPlugin", name="crashing")):
+            await until(lambda: handler.calls.count(("crash",)) >= 3)
+    assert good.statuses == [True]
+    assert "is not the absolute path of a socket" in lying.statuses[0]
 
 
 async def test_a_service_for_plugins_starts_at_its_first_call(root):
