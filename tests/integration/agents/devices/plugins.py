@@ -8,6 +8,8 @@ import socket
 import stat
 from pathlib import Path
 
+from google.protobuf import descriptor_pb2, descriptor_pool, text_format
+
 from orchestra.aio.rpc.contract import Code
 from orchestra.aio.rpc.services import stub
 from orchestra.objects.kinds import EVENT
@@ -133,6 +135,18 @@ class DevicePlugin:
                 await stub(connection.channel, services["Registration"]).Register(request)
             yield
 
+    @contextlib.asynccontextmanager
+    async def running_in_registry(self, place):
+        """Registers as a CSI driver does, through a socket in plugins_registry."""
+        registrar = Registrar(type="DevicePlugin", name=self.resource, supported_versions=["v1beta1"])
+        async with serving(
+            kubelet_folder(place) / "plugins_registry/device.sock",
+            (registration_pb.DESCRIPTOR.services_by_name["Registration"], registrar),
+            (device_pb.DESCRIPTOR.services_by_name["DevicePlugin"], self),
+        ):
+            await until(lambda: registrar.statuses == [True])
+            yield
+
     def set_health(self, health):
         self.health.update(health)
         self._changed.set()
@@ -170,6 +184,16 @@ class DevicePlugin:
         return device_pb.PreStartContainerResponse()
 
 
+def dra_service(version):
+    """Returns the service DRAPlugin of an API version. The versions differ only in their package."""
+    file = descriptor_pb2.FileDescriptorProto()
+    dra_pb.DESCRIPTOR.CopyToProto(file)
+    renamed = text_format.MessageToString(file).replace("apis.dra.v1", f"apis.dra.{version}")
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(text_format.Parse(renamed, descriptor_pb2.FileDescriptorProto()))
+    return pool.FindServiceByName(f"k8s.io.kubelet.pkg.apis.dra.{version}.DRAPlugin")
+
+
 class DraDriver:
     """Prepares two CDI devices for each claim, for its requests `a` and `b`. Each sets one variable."""
 
@@ -181,12 +205,12 @@ class DraDriver:
         self.error = ""
 
     @contextlib.asynccontextmanager
-    async def running(self, place, instance="first"):
-        registrar = Registrar(type="DRAPlugin", name=self.name, supported_versions=["v1.DRAPlugin"])
+    async def running(self, place, instance="first", version="v1"):
+        registrar = Registrar(type="DRAPlugin", name=self.name, supported_versions=[f"{version}.DRAPlugin"])
         async with serving(
             kubelet_folder(place) / f"plugins_registry/{instance}.sock",
             (registration_pb.DESCRIPTOR.services_by_name["Registration"], registrar),
-            (dra_pb.DESCRIPTOR.services_by_name["DRAPlugin"], self),
+            (dra_service(version), self),
         ):
             await until(lambda: registrar.statuses == [True])
             yield
@@ -204,10 +228,10 @@ class DraDriver:
                 response.claims[claim.uid].devices.add(
                     request_names=[each], device_name=each, cdi_device_ids=cdi_ids
                 )
-        return response
+        # As bytes, an answer fits each version of the service.
+        return response.SerializeToString()
 
     async def NodeUnprepareResources(self, request, context):
         self.calls += [("unprepare", claim.name) for claim in request.claims]
-        return dra_pb.NodeUnprepareResourcesResponse(
-            claims={each.uid: {"error": self.error} for each in request.claims}
-        )
+        errors = {each.uid: {"error": self.error} for each in request.claims}
+        return dra_pb.NodeUnprepareResourcesResponse(claims=errors).SerializeToString()

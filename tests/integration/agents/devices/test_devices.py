@@ -124,9 +124,11 @@ async def test_other_kinds_of_containers_get_devices(place, tmp_path, name, fiel
 async def test_containers_reuse_the_devices_of_init_containers(place, tmp_path):
     plugin = DevicePlugin("example.com/reused", 3, tmp_path)
     init = [wanting(plugin, 2, "true", "init"), wanting(plugin, 1, SLEEP, "sidecar", restartPolicy="Always")]
-    async with plugin.running(place):
+    async with plugin.running_in_registry(place):
         await place.create(job("reuser", wanting(plugin, 2, "true"), initContainers=init))
         await place.until(POD, "reuser", is_over)
+        (kubelet_folder(place) / "plugins_registry/device.sock").unlink()
+        await until_counts(place, plugin, 3, 0)
     allocated = [call[1:] for call in plugin.calls if call[0] == "allocate"]
     assert allocated == [("2", "1"), ("2",), ("1", "0")]
 
@@ -288,7 +290,7 @@ async def test_a_shared_claim_is_prepared_once_and_unprepared_after_its_last_pod
 async def test_a_pod_is_not_finished_before_its_claim_is_unprepared(place):
     driver = DraDriver()
     await allocated_claim(place, "stuck")
-    async with driver.running(place):
+    async with driver.running(place, version="v1beta1"):
         await claiming(place, "stuck", "stuck", "echo up; until [ -e /tmp/end ]; do sleep 0.02; done")
         await place.log_until("stuck", "up")
         driver.error = "busy"
