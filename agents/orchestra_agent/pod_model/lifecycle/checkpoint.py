@@ -218,12 +218,13 @@ def later_status(on_disk: core.PodStatus, in_api: core.PodStatus) -> core.PodSta
     return max(on_disk, in_api, key=_progress)
 
 
-def _progress(status: core.PodStatus) -> tuple[bool, int, int]:
-    """Returns whether a pod has finished, how many runs have begun, and how many containers have exited."""
+def _progress(status: core.PodStatus) -> tuple[bool, int, int, int]:
+    """Returns whether a pod has finished, and its numbers of runs, exited containers and running ones."""
     started = [each for each in (*status.initContainerStatuses, *status.containerStatuses) if each.containerID]
     runs = sum(each.restartCount + 1 for each in started)
     exited = sum(each.state.HasField("terminated") for each in started)
-    return status.phase in FINISHED, runs, exited
+    running = sum(each.state.HasField("running") for each in started)
+    return status.phase in FINISHED, runs, exited, running
 
 
 def addresses_in(status: core.PodStatus) -> tuple[str, ...]:
