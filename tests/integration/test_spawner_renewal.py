@@ -133,6 +133,26 @@ async def test_a_newer_version_that_fails_leaves_the_older_one_running(
         await second.close(stop=True)
 
 
+async def test_a_spawner_without_device_edits_gets_no_container_that_needs_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    without_edits = (
+        "listing = Spawner._do_list\n"
+        "Spawner._do_list = lambda *args: {k: v for k, v in listing(*args).items() if k != 'edits'}\n"
+    )
+    newer_version(monkeypatch, tmp_path / "old", without_edits)
+    runtime = await LocalRuntime.open(tmp_path / "data", "host")
+    try:
+        await runtime.recover()
+        await start(runtime, tmp_path, "p", ["true"])
+        edits = {"devices": [], "mount_targets": ["/lib"], "hooks": [], "bundle": "", "state": {}}
+        spec = ContainerSpec("p/d/1", "p", ["true"], {}, "/", str(tmp_path / "log"), (), "", edits=edits)
+        with pytest.raises(RuntimeFailure, match=r"its devices: .* restart the machine"):
+            await runtime.start(spec)
+    finally:
+        await runtime.close(stop=True)
+
+
 async def test_a_spawner_with_more_than_1024_descriptors_is_upgraded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
