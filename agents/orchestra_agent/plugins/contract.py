@@ -1,4 +1,7 @@
-"""The interface between plugin registration and the code for each type of plugin."""
+"""The interface between plugin registration and the code for each type of plugin, and the errors of both.
+
+`registration.py` calls the `PluginHandler` of CSI drivers, DRA drivers or device plugins.
+"""
 
 from pathlib import Path
 from typing import Final, Protocol
@@ -40,7 +43,7 @@ class DevicesRefused(DeviceFailure):
 
 
 class PluginHandler(Protocol):
-    """Takes on the plugins of one type. Calls about different sockets may run concurrently."""
+    """Manages the plugins of one type. Calls about different sockets may run concurrently."""
 
     async def register(self, plugin: Plugin) -> None:
         """Starts to use a plugin. After an OrchestraError, CallError or OSError it is called again."""

@@ -11,7 +11,9 @@ class DeviceHost(Protocol):
     """`device_loader.NodeDevices` implements this."""
 
     node_name: str
+    # The folder that plugins know as /var/lib/kubelet.
     root: KubeletRoot
+    # The client of the cluster's API, with the node's credentials.
     api: NodeApi
 
     def start_task(self, name: str, run: Callable[[], Awaitable[None]]) -> None:

@@ -5,14 +5,13 @@
 Source: Kubernetes, pkg/kubelet/apis/podresources.
 """
 
-import asyncio
 import socket
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.rpc.contract import Code, Context
 from orchestra.pb import core
 from orchestra.pb import pod_resources_pb2 as pb
-from orchestra_agent.plugins.sockets import new_server
+from orchestra_agent.plugins import sockets
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -32,13 +31,7 @@ class Sources(Protocol):
 
 async def serve(listener: socket.socket, sources: Sources) -> None:
     """Serves the API until it is cancelled."""
-    server = new_server()
-    server.add(pb.DESCRIPTOR.services_by_name["PodResourcesLister"], _Lister(sources))
-    await server.serve_on(listener)
-    try:
-        await asyncio.Event().wait()
-    finally:
-        await server.stop(0)
+    await sockets.serve(listener, pb.DESCRIPTOR.services_by_name["PodResourcesLister"], _Lister(sources))
 
 
 class _Lister:

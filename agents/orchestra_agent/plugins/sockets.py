@@ -1,6 +1,8 @@
 """gRPC over the Unix sockets in the kubelet's folder: calls to a plugin, and services for plugins."""
 
+import asyncio
 import os
+import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
@@ -9,6 +11,8 @@ from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.limits import Keepalive
 
 if TYPE_CHECKING:
+    from google.protobuf.descriptor import ServiceDescriptor
+
     from orchestra.aio.rpc.server import RpcServer
 
 # The longest path that fits into the address of a Unix socket. Source: unix(7).
@@ -53,3 +57,14 @@ def new_server() -> "RpcServer":
     from orchestra.aio.rpc.server import RpcServer
 
     return RpcServer(keepalive=NO_PINGS)
+
+
+async def serve(listener: socket.socket, service: "ServiceDescriptor", servicer: object) -> None:
+    """Serves one service on a listening socket, until it is cancelled."""
+    server = new_server()
+    server.add(service, servicer)
+    await server.serve_on(listener)
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await server.stop(0)

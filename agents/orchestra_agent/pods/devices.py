@@ -1,8 +1,8 @@
 """Gets one pod its devices, from device plugins and from the drivers of its ResourceClaims.
 
-The pod's worker creates a `PodDevices` only for a pod that may need one (`uses_devices`). The sandbox calls
-`prepare`, the container runner calls `complete` and `started` for each run (each start of a container), and
-the worker calls `run_ended` and `release`.
+The pod's worker creates a `PodDevices` only for a pod that may need one (`uses_devices`). It calls
+`prepare` before it opens the sandbox, and later `run_ended` and `release`. The container runner calls
+`complete` and `started` for each run, which is one start of a container.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ class PodDevices:
         directory: PodDirectory,
         send: Callable[[events.Event], None],
     ) -> None:
-        # Nothing that is read from the manifest can change.
+        # An update of the pod cannot change the fields that this class reads.
         self._pod = pod
         self._uid = pod.metadata.uid
         self._state = state
@@ -99,7 +99,7 @@ class PodDevices:
         if container.resources.claims:
             claims = await self._node.load_claims()
             if self._uid not in claims.pod_uids():
-                # A release without DRA has started the pod.
+                # An agent of a release without DRA has started the pod.
                 await claims.prepare(self._pod)
             names += claims.cdi_devices(self._uid, container)
         # The devices of a plugin or a driver replace the container's variable, which CUDA images set to "all".

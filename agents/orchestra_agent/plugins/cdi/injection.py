@@ -147,7 +147,7 @@ def _stat_device(path: str, file_type: int) -> os.stat_result:
         raise DeviceFailure(f"the node's device {path}: {error.strerror}") from None
     if stat.S_IFMT(status.st_mode) not in ((file_type,) if file_type else _FILE_TYPES.values()):
         raise DeviceFailure(
-            f"the node's {path} is no device file, or has another type than its CDI spec says"
+            f"the node's {path} is not a device file, or has another type than its CDI spec says"
         )
     return status
 

@@ -44,7 +44,7 @@ def requested_by_container(environment: Mapping[str, str]) -> list[str]:
     names = visible_devices(environment)
     for name in names:
         if name.partition("=")[0] not in _REQUESTABLE_KINDS:
-            raise DeviceFailure(f"{VISIBLE_DEVICES} may name only NVIDIA's GPUs, and {name:.200} is none")
+            raise DeviceFailure(f"{VISIBLE_DEVICES} names {name:.200}, but may name only NVIDIA's GPUs")
     return names
 
 

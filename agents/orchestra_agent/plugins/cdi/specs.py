@@ -32,7 +32,7 @@ _UNSUPPORTED_EDITS: Final = ("intelRdt", "netDevices")
 
 
 class InvalidSpec(ValueError):
-    """A file is no valid CDI spec."""
+    """A file is not a valid CDI spec."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def parse_spec(content: bytes) -> Spec:
         device = _fields(entry, "a device", ("name", "annotations", "containerEdits"))
         name = _text(device.get("name"), "a device's name")
         if not _DEVICE_NAME.fullmatch(name):
-            raise InvalidSpec(f'"{name:.80}" is no valid name of a device')
+            raise InvalidSpec(f'"{name:.80}" is not a valid name of a device')
         if f"{kind}={name}" in devices:
             raise InvalidSpec(f'the device "{name}" is listed twice')
         devices[f"{kind}={name}"] = _edits(device.get("containerEdits"))

@@ -21,8 +21,8 @@ class Request:
 
     container: str
     count: int
-    # True for an init container that is no sidecar. It ends before the next starts, which may reuse its
-    # devices.
+    # True for an init container that is no sidecar. It exits before the next container starts, so that
+    # container may reuse its devices.
     is_temporary: bool
 
 

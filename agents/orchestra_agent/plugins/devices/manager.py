@@ -24,18 +24,17 @@ from orchestra.objects.pods.resources import is_extended
 from orchestra.pb import core
 from orchestra.pb import device_checkpoints_pb2 as saved
 from orchestra.pb import device_plugin_pb2 as pb
+from orchestra_agent.plugins import sockets
 from orchestra_agent.plugins.checkpoints import Checkpoint
 from orchestra_agent.plugins.contract import DeviceFailure, DevicesRefused, Plugin, PluginRefused
 from orchestra_agent.plugins.device_host import DeviceHost
 from orchestra_agent.plugins.devices import allocation
 from orchestra_agent.plugins.devices.endpoint import Endpoint
-from orchestra_agent.plugins.sockets import new_server
 
 log = get_logger("agent.devices")
 
 _VERSION: Final = "v1beta1"
-# How long the Node keeps the capacity of a plugin that has stopped, and how long new pods wait for that
-# plugin.
+# How long the Node keeps the capacity of a stopped plugin, and how long new pods wait for the plugin.
 _STOPPED_GRACE_SECONDS: Final = 300.0
 _RESOURCES_MAX: Final = 256
 _ERROR_CHARS_MAX: Final = 500
@@ -71,7 +70,7 @@ class DeviceManager:
         self._resources: dict[str, _Resource] = {}
 
     def start(self) -> None:
-        """Begins to wait for the plugins that an earlier agent knew. Forgets those without any devices."""
+        """Begins to wait for the plugins that an earlier agent knew. Forgets resources without devices."""
         in_use = {each.resource for each in self._state.allocations}
         for name, count in tuple(self._state.capacity.items()):
             if count or name in in_use:
@@ -85,13 +84,7 @@ class DeviceManager:
 
     async def serve(self, listener: socket.socket) -> None:
         """Serves Register until it is cancelled."""
-        server = new_server()
-        server.add(pb.DESCRIPTOR.services_by_name["Registration"], self)
-        await server.serve_on(listener)
-        try:
-            await asyncio.Event().wait()
-        finally:
-            await server.stop(0)
+        await sockets.serve(listener, pb.DESCRIPTOR.services_by_name["Registration"], self)
 
     async def Register(self, request: pb.RegisterRequest, context: Context) -> pb.Empty:
         """Handles a plugin's call on kubelet.sock."""
@@ -112,7 +105,7 @@ class DeviceManager:
         await self._add(plugin.name, plugin.endpoint, plugin.versions)
 
     async def unregister(self, plugin: Plugin) -> None:
-        """Stops using such a plugin, unless another has replaced it."""
+        """Stops using a plugin whose socket in plugins_registry is gone, unless another has replaced it."""
         endpoint = self._resources[plugin.name].endpoint
         if endpoint is not None and endpoint.path == plugin.endpoint:
             await endpoint.close()
@@ -257,6 +250,7 @@ class DeviceManager:
             if each.resource == name
             for device in each.device_ids
         }
+        # The devices that an earlier call has given to this pod.
         own = {device for device, uid in holders.items() if uid == pod_uid}
         # A pod that has had devices, as before a reboot, is not rejected. It waits until it can run again.
         failure = DeviceFailure if own else DevicesRefused

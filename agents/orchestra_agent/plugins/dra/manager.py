@@ -1,4 +1,4 @@
-"""Has drivers prepare the ResourceClaims of a pod before it starts, and unprepare them after it has stopped.
+"""Calls DRA drivers to prepare a pod's ResourceClaims before it starts, and to unprepare them afterwards.
 
 `pods/devices.py` calls `ClaimManager`, and retries what fails. Pods may share a claim: the first one prepares
 it, and the last one unprepares it.
@@ -67,7 +67,7 @@ class ClaimManager:
             self._prepared |= keys
 
     async def unprepare(self, pod_uid: str) -> None:
-        """Ends a pod's use of its claims, and unprepares those without other pods. Raises: DeviceFailure."""
+        """Ends a pod's use of its claims, and unprepares each that has no other pod. Raises: DeviceFailure."""
         async with self._locked(self._keys_of(pod_uid)):
             keys = self._keys_of(pod_uid)
             unused = {key for key in keys if len(self.state.claims[key].pods) == 1}

@@ -55,7 +55,7 @@ def test_a_yaml_spec_has_all_edits(encoding):
         (spec_text(kind="gpu"), "VENDOR/CLASS"),
         (spec_text(names=()), "no devices"),
         (spec_text(names=("a", "a")), "listed twice"),
-        (spec_text(names=("a/b",)), "no valid name"),
+        (spec_text(names=("a/b",)), "not a valid name"),
         (spec_text({"environment": []}), 'unknown field "environment"'),
         (spec_text({"env": ["A"]}), "NAME=VALUE"),
         (spec_text({"env": "A=b"}), "env is not a list"),

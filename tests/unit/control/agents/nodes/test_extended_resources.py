@@ -30,7 +30,7 @@ async def test_patched_resources_stay_and_declared_ones_follow_the_agent():
     assert objects.store.revision == revision
 
 
-async def test_the_resources_of_device_plugins_go_when_the_agent_no_longer_has_them():
+async def test_the_resources_of_device_plugins_follow_the_agent():
     objects = ObjectStore(MemoryStore(), clock=SystemClock())
 
     async def register(capacity: dict[str, int], healthy: int) -> list[str]:
