@@ -6,11 +6,11 @@ The pod's worker creates a `PodDevices` only for a pod that may need one (`uses_
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from orchestra.objects.pods.isolation import NAMESPACES, is_confined
+from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
 from orchestra_agent.plugins.cdi import bundles, nvidia
@@ -104,16 +104,18 @@ class PodDevices:
             names += claims.cdi_devices(self._uid, container)
         # The devices of a plugin or a driver replace the container's variable, which CUDA images set to "all".
         if not names and has_nvidia_runtime(self._pod):
-            names = self._gpus_in_variable(container.name, {**spec.environment, **dict(edits.env)})
+            names = self._gpus_in_variable(container.name, spec, edits)
         edits = edits.without({each.name for each in container.env}, {each.target for each in spec.mounts})
         async with self._using_bundles:
             return await asyncio.to_thread(
                 self._inject, spec, edits, names, self._bundle(container.name, run)
             )
 
-    def _gpus_in_variable(self, container: str, environment: Mapping[str, str]) -> list[str]:
+    def _gpus_in_variable(self, container: str, spec: ContainerSpec, edits: ContainerEdits) -> list[str]:
         """Returns the GPUs that a container takes without a plugin's consent. Raises: DeviceFailure."""
-        if not is_confined(self._pod):
+        environment = {**spec.environment, **dict(edits.env)}
+        # Unlike `_pod`, the spec also shows a Pod Security level that an update of the pod has added.
+        if spec.security is None or not spec.security.confined:
             return nvidia.requested_by_container(environment)
         # These may be other pods' GPUs. Pod Security also forbids the other ways to name a node's device.
         if nvidia.visible_devices(environment):
