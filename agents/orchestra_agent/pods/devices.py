@@ -102,7 +102,8 @@ class PodDevices:
                 # An agent of a release without DRA has started the pod.
                 await claims.prepare(self._pod)
             names += claims.cdi_devices(self._uid, container)
-        # The devices of a plugin or a driver replace the container's variable, which CUDA images set to "all".
+        # The devices of a plugin or a driver replace the container's variable, which CUDA images set to
+        # "all".
         if not names and has_nvidia_runtime(self._pod):
             names = self._gpus_in_variable(container.name, spec, edits)
         edits = edits.without({each.name for each in container.env}, {each.target for each in spec.mounts})

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.pods.admission.runtime_classes import handler_warning
+from orchestra.objects.pods.isolation import NVIDIA_HANDLERS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.violations import FieldErrors
@@ -80,6 +81,10 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
         # This warns if Orchestra's container runtime does not support the handler.
         if warning := handler_warning(obj.handler):
             yield Violation("handler", warning)
+        # Agents do not read RuntimeClasses. They know only the name in the pod.
+        if obj.handler in NVIDIA_HANDLERS and obj.metadata.name not in NVIDIA_HANDLERS:
+            why = f'this class gives its pods no GPUs through NVIDIA_VISIBLE_DEVICES: name it "{obj.handler}"'
+            yield Violation("metadata.name", why)
 
     def table_row(self, obj: node.RuntimeClass, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.handler, age(obj.metadata, now_ns)]

@@ -220,7 +220,9 @@ def later_status(on_disk: core.PodStatus, in_api: core.PodStatus) -> core.PodSta
 
 def _progress(status: core.PodStatus) -> tuple[bool, int, int, int]:
     """Returns whether a pod has finished, and its numbers of runs, exited containers and running ones."""
-    started = [each for each in (*status.initContainerStatuses, *status.containerStatuses) if each.containerID]
+    started = [
+        each for each in (*status.initContainerStatuses, *status.containerStatuses) if each.containerID
+    ]
     runs = sum(each.restartCount + 1 for each in started)
     exited = sum(each.state.HasField("terminated") for each in started)
     running = sum(each.state.HasField("running") for each in started)

@@ -167,7 +167,8 @@ def run(
 
             edits = Edits(config["edits"], config, root_id=users.first_id if users else 0)
         has_create_hooks = node_for_build is not None and edits is not None and edits.has_create_hooks
-        # Hooks would inherit the profile, which denies them mounts. With hooks, it is set after they have run.
+        # Hooks would inherit the profile, which denies them mounts. With hooks, it is set after they have
+        # run.
         if security["apparmor"] and not has_create_hooks:
             step = "appArmorProfile"
             apparmor.confine_next_program(security["apparmor"])

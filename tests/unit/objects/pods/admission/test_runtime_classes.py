@@ -88,7 +88,7 @@ def test_an_overhead_without_a_class_is_refused() -> None:
 
 @pytest.mark.parametrize(
     ("handler", "fate"),
-    [("runc", ""), ("nvidia", "run like any others"), ("runsc", "are refused"), ("kata-qemu", "are refused")],
+    [("runc", ""), ("spin", "run like any others"), ("runsc", "are refused"), ("kata-qemu", "are refused")],
 )
 def test_a_handler_that_no_node_has_is_not_passed_over(handler: str, fate: str) -> None:
     found = node.RuntimeClass(metadata={"name": "fast"}, handler=handler)
@@ -99,3 +99,9 @@ def test_a_handler_that_no_node_has_is_not_passed_over(handler: str, fate: str) 
             admit(pod(), found)
     else:
         admit(pod(), found)
+
+
+def test_a_class_for_nvidias_handler_needs_one_of_its_names() -> None:
+    assert not list(warnings_of(node.RuntimeClass(metadata={"name": "nvidia"}, handler="nvidia")))
+    (warning,) = warnings_of(node.RuntimeClass(metadata={"name": "gpu"}, handler="nvidia"))
+    assert str(warning).endswith('name it "nvidia"')
