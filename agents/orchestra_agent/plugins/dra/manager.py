@@ -67,7 +67,7 @@ class ClaimManager:
             self._prepared |= keys
 
     async def unprepare(self, pod_uid: str) -> None:
-        """Ends a pod's use of its claims, and unprepares each that has no other pod. Raises: DeviceFailure."""
+        """Ends a pod's use of its claims, and unprepares the unused ones. Raises: DeviceFailure."""
         async with self._locked(self._keys_of(pod_uid)):
             keys = self._keys_of(pod_uid)
             unused = {key for key in keys if len(self.state.claims[key].pods) == 1}
