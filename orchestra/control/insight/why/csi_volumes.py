@@ -59,6 +59,10 @@ def provisioning_step(claim: storage.PersistentVolumeClaim, now_ns: int) -> pb.S
 def change_step(claim: storage.PersistentVolumeClaim, driver: str) -> pb.Step | None:
     """Explains a bound claim of a CSI driver whose size or VolumeAttributesClass is being changed."""
     messages = {each.type: each.message for each in claim.status.conditions if each.status == "True"}
+    modification = claim.status.modifyVolumeStatus
+    if modification.status == "Infeasible" and "ModifyingVolume" in messages:
+        # Some versions of the resizer report a final error in this condition instead of ModifyVolumeError.
+        messages.setdefault("ModifyVolumeError", messages["ModifyingVolume"])
     for condition, (state, text) in _CHANGE_CONDITIONS.items():
         if condition in messages:
             detail = sentence(messages[condition]) if state == pb.BAD else ""

@@ -4,6 +4,7 @@ import asyncio
 
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.why.chain import CauseChain
+from orchestra.control.insight.why.csi_volumes import change_step
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD, VOLUME_ATTACHMENT
 from orchestra.objects.volumes import csi
 from orchestra.pb import insight_v1_pb2 as pb
@@ -54,6 +55,15 @@ async def test_a_claim_waits_for_its_provisioner_and_then_for_its_resizer():
             await cause(world, kind, "data")
             == "BAD Its driver could not expand the volume. The pool is full."
         )
+
+
+def test_an_infeasible_change_of_attributes_is_a_failure():
+    claim = csi_objects.claim("data")
+    claim.status.conditions.add(type="ModifyingVolume", status="True", message="invalid parameters")
+    assert change_step(claim, DRIVER).state == pb.BUSY
+    claim.status.modifyVolumeStatus.status = "Infeasible"
+    step = change_step(claim, DRIVER)
+    assert (step.state, step.text.endswith("Invalid parameters.")) == (pb.BAD, True)
 
 
 async def test_a_pod_waits_for_its_agent_its_driver_and_its_attachment():
