@@ -43,10 +43,11 @@ class Result(NamedTuple):
 # For each option: its groups of specs, each with a text that their names contain.
 GROUPS = {
     "csi": {"CSI Volumes": "[sig-storage] CSI Volumes ", "CSI Mock": "[sig-storage] CSI Mock "},
-    "dra": {"DRA": "[sig-node] [DRA] "},
+    "dra": {"DRA": "[DRA]"},
 }
 # Why specs cannot run here, by a text in their names. The first match counts.
 _LEFT_OUT = {
+    "DeviceTaintRule evicts pod": "needs an alpha version of resource.k8s.io; Orchestra serves that kind in v1",
     "[Driver: pd.csi.storage.gke.io]": "another driver: that of Google's persistent disks, which needs that cloud",
     "[Feature:Windows]": "needs Windows nodes",
     "[Feature:SELinux]": "needs nodes with SELinux",
@@ -58,6 +59,9 @@ _LEFT_OUT = {
     "[Feature:VolumeAttributesClass]": "needs storage.k8s.io/v1beta1, which Kubernetes 1.34 has off",
     "with any volume data source": "needs the images of a volume populator and its validator",
 }
+# Orchestra has these alpha features, so their specs run although they have the labels in `_GATE_LABELS`.
+_ENABLED_GATES = ("[FeatureGate:DRADeviceTaints]", "[FeatureGate:DRAPartitionableDevices]")
+_GATE_LABELS = ("[Alpha]", "[Feature:OffByDefault]")
 _NOT_IN_FOCUS = "left out by --focus or --skip"
 
 
@@ -69,8 +73,9 @@ def in_groups(specs: Iterable[ListedSpec], option: str) -> dict[str, list[Listed
 
 def why_left_out(spec: ListedSpec, focus: str = "", skip: str = "") -> str:
     """Returns why a spec is not selected, or "" if it is. `focus` and `skip` are regular expressions."""
+    is_enabled = any(gate in spec.name for gate in _ENABLED_GATES)
     for text, reason in _LEFT_OUT.items():
-        if text in spec.name:
+        if text in spec.name and not (is_enabled and text in _GATE_LABELS):
             return reason
     if not re.search(focus, spec.name) or (skip and re.search(skip, spec.name)):
         return _NOT_IN_FOCUS
