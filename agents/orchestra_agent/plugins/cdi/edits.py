@@ -36,6 +36,9 @@ class Mount:
     container_path: str
     # As mount(8) takes them, such as "ro" or "nosuid".
     options: tuple[str, ...] = ()
+    # Whether a missing `host_path` is created as a directory. containerd does that for the mounts of a device
+    # plugin, but not for those of a CDI spec.
+    creates_source: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -88,6 +88,8 @@ def _check_needs_no_mounts(edits: ContainerEdits) -> None:
 
 def _volume_mount(mount: Mount, root: KubeletRoot) -> VolumeMount:
     source = str(root.on_node(mount.host_path))
+    if mount.creates_source and not os.path.lexists(source):
+        os.makedirs(source, 0o755, exist_ok=True)
     if not os.path.exists(source):
         raise DeviceFailure(f"a device needs a mount of {mount.host_path}, which this node does not have")
     options = set(mount.options)

@@ -91,7 +91,12 @@ def edits_of(response: pb.ContainerAllocateResponse) -> ContainerEdits:
         for each in response.devices
     )
     mounts = (
-        Mount(each.host_path, _absolute(each.container_path), ("ro",) if each.read_only else ())
+        Mount(
+            each.host_path,
+            _absolute(each.container_path),
+            ("ro",) if each.read_only else (),
+            creates_source=True,
+        )
         for each in response.mounts
     )
     return ContainerEdits(tuple(sorted(response.envs.items())), tuple(devices), tuple(mounts))

@@ -4,11 +4,16 @@ import json
 
 import pytest
 
+from orchestra.pb.device_plugin_pb2 import ContainerAllocateResponse
+from orchestra_agent.node.kubelet_root import KubeletRoot
 from orchestra_agent.plugins.cdi import nvidia
-from orchestra_agent.plugins.cdi.edits import DeviceNode, Hook, Mount
+from orchestra_agent.plugins.cdi.edits import ContainerEdits, DeviceNode, Hook, Mount
+from orchestra_agent.plugins.cdi.injection import inject
 from orchestra_agent.plugins.cdi.resolution import SpecFile, annotated_devices, resolve
 from orchestra_agent.plugins.cdi.specs import InvalidSpec, parse_spec
 from orchestra_agent.plugins.contract import DeviceFailure
+from orchestra_agent.plugins.devices.allocation import edits_of
+from orchestra_agent.runtime.contract import ContainerSpec
 
 YAML = """
 cdiVersion: 0.5.0
@@ -126,3 +131,16 @@ def test_only_cdis_annotations_name_devices():
 def test_nvidias_lists_of_devices(value, names):
     mounts = ["/var/run/nvidia-container-devices/GPU-2", "/var/run/nvidia-container-devices/imex/0", "/mps"]
     assert nvidia.visible_devices({"NVIDIA_VISIBLE_DEVICES": value}, mounts) == names
+
+
+def test_only_the_missing_mount_of_a_device_plugin_is_created(tmp_path):
+    source = tmp_path / "missing" / "folder"
+    spec = ContainerSpec(
+        container="c", pod="p", argv=["true"], environment={}, working_directory="/", log_path=""
+    )
+    arguments = KubeletRoot.of(tmp_path), tmp_path / "bundle"
+    with pytest.raises(DeviceFailure, match="which this node does not have"):
+        inject(spec, ContainerEdits(mounts=(Mount(str(source), "/a"),)), *arguments, can_mount=True)
+    answer = ContainerAllocateResponse(mounts=[{"host_path": str(source), "container_path": "/a"}])
+    assert inject(spec, edits_of(answer), *arguments, can_mount=True).mounts[0].source == str(source)
+    assert source.is_dir()
