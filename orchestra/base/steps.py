@@ -3,7 +3,7 @@
 A caller on the event loop can let other tasks run between two steps. Other callers use `finish`.
 """
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice
 from typing import TypeAlias, TypeVar
 
@@ -27,4 +27,21 @@ def batches(items: Iterable[T], size: int) -> Iterator[list[T]]:
     """Yields the items in lists of up to `size`, so that a computation can pause after each list."""
     rest = iter(items)
     while batch := list(islice(rest, size)):
+        yield batch
+
+
+def batches_by_weight(
+    items: Iterable[T], size: int, weight_of: Callable[[T], int], weight: int
+) -> Iterator[list[T]]:
+    """Like `batches`, but a list also ends once its items together have reached `weight`."""
+    batch: list[T] = []
+    total = 0
+    for item in items:
+        batch.append(item)
+        total += weight_of(item)
+        if len(batch) == size or total >= weight:
+            yield batch
+            batch = []
+            total = 0
+    if batch:
         yield batch

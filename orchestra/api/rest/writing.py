@@ -32,6 +32,7 @@ from orchestra.api.rest.rendering import ObjectRenderer, simple_table
 from orchestra.api.rest.status import invalid_options, success_status
 from orchestra.api.rest.terraform import hidden_annotations
 from orchestra.base.errors import BadRequest, Violation, invalid
+from orchestra.base.steps import batches_by_weight
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.pb import meta
@@ -66,8 +67,10 @@ RETURNED_BY_DELETE: Final = frozenset(
     "Service ServiceAccount StorageClass VolumeAttachment VolumeAttributesClass".split()
 )
 
-# The objects of a deleted collection are prepared for the response in batches of this size.
+# The objects of a deleted collection are prepared for the response in batches of at most this many
+# objects, or about this many bytes.
 _DELETED_BATCH_SIZE = 64
+_DELETED_BATCH_BYTES = 256 << 10
 
 _MANAGER_CHARS_MAX: Final = 128
 _DELETE_OPTIONS: Final = BodyType("v1", "DeleteOptions", meta.DeleteOptions)
@@ -224,12 +227,14 @@ class WriteHandlers:
             deleted=lambda obj: items.append(obj.SerializeToString()),
             **selector_arguments(call),
         )
-        for first in range(0, len(items), _DELETED_BATCH_SIZE):
+        first = 0
+        for encoded in batches_by_weight(items, _DELETED_BATCH_SIZE, len, _DELETED_BATCH_BYTES):
             # Lets other tasks run if rendering responses has taken too much of this event loop iteration.
             await yield_if_due(for_response=True)
-            part = slice(first, first + _DELETED_BATCH_SIZE)
+            part = slice(first, first + len(encoded))
+            first = part.stop
             # `kind.message` is the kind's protobuf class.
-            batch: Sequence[ApiObject] = [kind.message.FromString(each) for each in items[part]]
+            batch: Sequence[ApiObject] = [kind.message.FromString(each) for each in encoded]
             if renderer.conversion_target:
                 batch = await self._objects.converted_after_write(batch, call.resource, call.warn)
             # `with_expanded_fields` converts metadata.managedFields from the store's compact form.

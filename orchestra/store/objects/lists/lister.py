@@ -30,6 +30,7 @@ from typing import Any, Generic
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
 from orchestra.base.records import dataclass
+from orchestra.base.steps import batches_by_weight
 from orchestra.objects.kinds import POD, Kind, ObjectT, ObjectT_co
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 from orchestra.store.objects.encoding import ObjectDecoder, encode_for_client, with_revision
@@ -52,8 +53,9 @@ __all__ = [
 # A page is read in chunks of this many keys. With selectors, the chunks grow up to a limit.
 CHUNK_KEYS = 500
 _CHUNK_KEYS_MAX = 16_000
-# This many objects are decoded between two chances to yield to the event loop.
+# At most this many objects, or about this many bytes, are decoded without yielding to the event loop.
 _DECODE_BATCH_OBJECTS = 100
+_DECODE_BATCH_BYTES = 256 << 10
 # How many times `_read_newest` tries. An attempt fails if its revision is compacted while it reads.
 READ_TRIES = 4
 # How long a read waits for a revision that the store has not reached, and how often it polls in that time.
@@ -310,11 +312,13 @@ class ObjectLister:
         """Decodes the objects of a page, in chunks between which other tasks run."""
         decode = self._decoder.decode
         objects: list[ObjectT] = []
-        for first in range(0, len(kvs), _DECODE_BATCH_OBJECTS):
-            if first:
+        for batch in batches_by_weight(
+            kvs, _DECODE_BATCH_OBJECTS, lambda kv: len(kv.value), _DECODE_BATCH_BYTES
+        ):
+            if objects:
                 # Yields if building API responses has already taken too long in this event loop iteration.
                 await yield_if_due(for_response=True)
-            objects.extend(decode(kind, kv) for kv in kvs[first : first + _DECODE_BATCH_OBJECTS])
+            objects.extend(decode(kind, kv) for kv in batch)
         return objects
 
 

@@ -65,6 +65,8 @@ async def delete_matching(
                     count += 1
                     if on_deleted is not None:
                         on_deleted(obj)
+                        # The callback may encode the object, which can have a megabyte.
+                        await yield_if_due()
             # `continue_` is the token for the next page, and is empty on the last page. Passing it to
             # `lister.page` would keep reading at the first page's revision. Passing the last key reads the
             # next page at the newest revision.
