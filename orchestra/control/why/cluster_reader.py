@@ -176,8 +176,9 @@ class ClusterReader:
         from orchestra.control.scheduling.devices.simulation import SimulatedDevices
 
         objects: list[ApiObject] = []
-        for kind in (*_ESSENTIAL_FOR_DEVICES, kinds.DEVICE_TAINT_RULE):
+        for kind in _ESSENTIAL_FOR_DEVICES:
             objects += await self.with_manifests(kind)
+        objects += await self.with_manifests(kinds.DEVICE_TAINT_RULE)
         for namespace in sorted(self.device_namespaces):
             objects += await self.with_manifests(kinds.RESOURCE_CLAIM_TEMPLATE, namespace)
         if not all(map(self.may_list, _ESSENTIAL_FOR_DEVICES)):

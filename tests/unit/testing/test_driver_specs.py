@@ -55,3 +55,14 @@ def test_the_report_counts_each_spec_once() -> None:
         "1 were not selected",
         "1 left out by --focus or --skip",
     ]
+
+
+def test_alpha_specs_run_only_for_the_features_that_orchestra_has() -> None:
+    def why(gate: str, text: str) -> str:
+        return selection.why_left_out(
+            ListedSpec(f"[FeatureGate:{gate}] [Alpha] [Feature:OffByDefault] {text}")
+        )
+
+    assert why("DRADeviceTaints", "DeviceTaint keeps pod pending") == ""
+    assert "alpha version" in why("DRADeviceTaints", "DeviceTaintRule evicts pod")
+    assert "alpha feature gate" in why("DRAExtendedResource", "must run a pod")
