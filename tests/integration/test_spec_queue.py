@@ -25,6 +25,8 @@ for spec in hangs crashes passes; do
     esac
 done
 """
+# A background job ignores SIGINT, and a shell cannot trap an ignored signal.
+COMMAND = ["env", "--default-signal=INT", "sh", "-c", SUITE]
 
 
 def test_a_spec_that_hangs_or_crashes_fails_alone(tmp_path: Path) -> None:
@@ -33,9 +35,7 @@ def test_a_spec_that_hangs_or_crashes_fails_alone(tmp_path: Path) -> None:
     def record(spec: str, result: Result, log: str) -> None:
         ended[spec] = (result, log)
 
-    SpecQueue(tmp_path, ["sh", "-c", SUITE], 2, record).run(
-        ["hangs", "crashes", "passes"], procs=1, seconds=60
-    )
+    SpecQueue(tmp_path, COMMAND, 2, record).run(["hangs", "crashes", "passes"], procs=1, seconds=60)
 
     assert {spec: (result.state, result.message, log) for spec, (result, log) in ended.items()} == {
         "hangs": ("timedout", "it took more than 2 s", "log of hangs"),
