@@ -28,6 +28,7 @@ from tests.unit.control.scheduling.devices.making import (
     DRIVER,
     allocated,
     claim,
+    device,
     device_class,
     option,
     pod_using,
@@ -249,6 +250,27 @@ async def test_a_volume_moves_only_to_a_node_with_devices_for_its_pods(cluster: 
     assert "no matching device" in cluster.scheduler.why_unplaced(*arguments)
     await cluster.create(slice_of("b", "y"))
     assert cluster.scheduler.why_unplaced(*arguments) == ""
+
+
+async def test_pods_with_hopeless_searches_take_turns(cluster: Cluster) -> None:
+    def searches() -> int:
+        return sum("timed out" in message for _, _, message in cluster.events.events)
+
+    # Each claim wants twelve different buses of eleven. The claims differ, so that they share no results.
+    await cluster.create(slice_of("a", *(device(f"d{index}", bus=index % 11) for index in range(48))))
+    for index in range(3):
+        request = option(12, f"{index} >= 0")
+        await cluster.create(
+            claim(f"c{index}", request, constraints=[{"distinctAttribute": f"{DRIVER}/bus"}])
+        )
+        await cluster.create(pod_using(f"p{index}", f"c{index}"))
+    await asyncio.sleep(1)
+    before = searches()
+    await cluster.create(slice_of("b", "x"), device_class(name="other"), template(), pod_using("plain"))
+    assert searches() == before + 1
+    assert (await cluster.pod("plain")).spec.nodeName
+    await asyncio.sleep(10)
+    assert searches() >= before + 3
 
 
 class DoubtfulStore(MemoryStore):
