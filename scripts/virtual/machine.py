@@ -64,7 +64,8 @@ class Machine:
             "-netdev", f"user,id=net,restrict=on,{forwards}", "-device", "virtio-net-pci,netdev=net,romfile=",
             *self._devices,
         ]  # fmt: skip
-        self._qemu = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL)
+        # In a process group of its own, qemu outlives a Ctrl-C, so that the caller can still fetch logs.
+        self._qemu = subprocess.Popen(words, cwd=self.folder, stdin=subprocess.DEVNULL, process_group=0)
         self.until("sshd does not answer", self.boot_id)
 
     def shut_down(self) -> None:
