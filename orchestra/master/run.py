@@ -262,9 +262,8 @@ async def assemble(
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
         # Identity issues the certificates of nodes and the tokens of ServiceAccounts. `hub` manages the
         # agents' sessions, and is None unless this master is the leader.
-        server.add(
-            services["Identity"], IdentityService(gate, objects, lambda: server.hub, backend.addresses)
-        )
+        issuer = IdentityService(gate, objects, lambda: server.hub, backend.addresses, settings.shared_hosts)
+        server.add(services["Identity"], issuer)
         # The leader sends a new pod to its node with a signed ServiceAccount token, to save the node a call.
         server.token_signer = partial(first_token_signer, gate, objects)
         # Reviews is the gRPC form of TokenReview and the access reviews. Access lets administrators manage

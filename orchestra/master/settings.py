@@ -152,6 +152,11 @@ class MasterSettings:
         """
         return (LOCAL_API_HOST,) if host_of(self.listen) in ("127.0.0.1", "localhost") else ()
 
+    @property
+    def shared_hosts(self) -> tuple[str, ...]:
+        """The hosts at which clients reach any master: that of the cluster's address, and the virtual IPs."""
+        return (host_of(self.cluster_address), *self.virtual_ips) if self.cluster_address else ()
+
     def etcd_address(self, port: int) -> str:
         """Returns the address of the etcd API for other machines, or "". `port` is the bound port."""
         if not is_wildcard(self.etcd_listen):

@@ -24,7 +24,7 @@ from orchestra.hosts.local.node_limitations import find_node_limitations, find_s
 from orchestra.hosts.local.readiness import READY_SECONDS
 from orchestra.hosts.local.records import ClusterRecord
 from orchestra.objects.kinds import NODE, POD
-from orchestra.objects.nodes import CONTROL_PLANE_LABEL
+from orchestra.objects.nodes import CONTROL_PLANE_LABEL, CONTROL_PLANE_LABEL_ADDED, is_marked_as_master
 from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:
@@ -81,8 +81,9 @@ async def finish_start(client: "Client", cluster: ClusterRecord, progress: Progr
     # All nodes share the masters' machine. As in kind, one of them stands for the control plane.
     first = next(iter(cluster.agents), "")
     for node in nodes:
-        if node.metadata.name == first and CONTROL_PLANE_LABEL not in node.metadata.labels:
-            await client.patch(NODE, "", first, {"metadata": {"labels": {CONTROL_PLANE_LABEL: ""}}}, "merge")
+        if node.metadata.name == first and not is_marked_as_master(node):
+            marks = {"labels": {CONTROL_PLANE_LABEL: ""}, "annotations": {CONTROL_PLANE_LABEL_ADDED: "true"}}
+            await client.patch(NODE, "", first, {"metadata": marks}, "merge")
     names = [node.metadata.name for node in nodes]
     if left_out := [
         name for name in names if name not in cluster.agents and (cluster.data_dir / name).is_dir()

@@ -1,9 +1,10 @@
 """Decides which names a node's serving certificate may have, so that a node cannot pose as another machine.
 
 The cluster's CA signs the certificates of the masters and those with which nodes serve the kubelet's API. A
-client that trusts the CA tells them apart only by their names, and a node reports its own address. So that
-address is certified only if the node's request comes from it, or if it is known to belong to nobody else. The
-second case is for nodes with several networks, and for those behind NAT or a load balancer.
+client that trusts the CA tells them apart only by their subject alternative names. A node reports its own
+address, and the source address of its request proves little: a node can take over another machine's address
+on its network, or connect through a proxy on a master's machine. So no rule that protects the masters relies
+on the source address alone.
 
 `api/grpc/security/serving_certificates.py` collects the facts. `master_nodes.py` beside it uses the same
 facts to recognize the nodes on the masters' machines.
@@ -11,20 +12,33 @@ facts to recognize the nodes on the masters' machines.
 
 from collections.abc import Collection, Iterable
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.base.addresses import CLUSTER_TLS_NAME, LOCAL_API_HOST, host_port, is_loopback
+
+# Every master's certificate has these hosts. A kubeconfig with a forwarder verifies remote masters as
+# 127.0.0.1, and so does a client that reaches a master through an SSH tunnel.
+_HOSTS_OF_EVERY_MASTER: Final = (CLUSTER_TLS_NAME, LOCAL_API_HOST, "localhost", "127.0.0.1", "::1")
 
 
 class KnownHosts(NamedTuple):
     """The DNS names and IP addresses that belong to others than the node, each spelled by `canonical`."""
 
-    # Those of the Service `kubernetes`.
-    api_service: Collection[str]
-    # Those of all masters, and of load balancers in front of them.
+    # The hosts of the API as a whole: the Service `kubernetes`, the virtual IPs and the cluster's address.
+    api: Collection[str]
+    # All hosts in the masters' certificates.
     masters: Collection[str]
     # The addresses of the other nodes.
     nodes: Collection[str]
+
+
+class Requester(NamedTuple):
+    """The node that requests a certificate."""
+
+    # The canonical IP address from which the request has come.
+    source: str
+    # Whether a master or an administrator has marked the Node as being on a master's machine.
+    is_marked: bool
 
 
 def canonical(host: str) -> str:
@@ -41,55 +55,69 @@ def canonical_set(hosts: Iterable[str]) -> set[str]:
     return set(map(canonical, hosts))
 
 
-def address_refusal(address: str, source: str, known: KnownHosts) -> str:
-    """Returns why a node may not have an IP address in its certificate, or "" if it may.
-
-    `source` is the IP address from which the node's request has come. Both are canonical.
-    """
+def address_refusal(address: str, node: Requester, known: KnownHosts) -> str:
+    """Returns why a node may not have a canonical IP address in its certificate, or "" if it may."""
     if not _is_ip(address):
         return "it is not an IP address"
-    if address in known.api_service or address == LOCAL_API_HOST:
-        return "it is an address of the Service kubernetes"
-    # A node that connects over loopback runs on the master's machine, and may share its addresses.
-    is_local = _is_loopback(source)
-    if address == source:
-        return ""
-    if _is_loopback(address) and not is_local:
+    if address in known.masters or _is_api(address, known):
+        return _master_host_refusal(address, node, known)
+    if _is_loopback(address) and not _is_loopback(node.source):
         return "it is a loopback address, and the node is not on the master's machine"
-    if address in known.masters:
-        return "" if is_local else f"it is a master's address, and the node connects from {source}"
-    if address in known.nodes:
-        return f"another node has it too, and this node connects from {source}"
+    if address in known.nodes and address != node.source:
+        return f"another node has it too, and this node connects from {node.source}"
+    # It may differ from the source, because the node has several networks or is behind NAT.
     return ""
 
 
-def name_refusal(name: str, source: str, known: KnownHosts) -> str:
+def name_refusal(name: str, node: Requester, known: KnownHosts) -> str:
     """Returns why a node may not have its name in its certificate, or "" if it may."""
     if _is_ip(name):
         # Node names such as 10.0.0.5 are valid, and clients verify them as addresses.
-        return address_refusal(name, source, known)
-    if name == CLUSTER_TLS_NAME or name in known.api_service or "svc" in name.split(".")[2:3]:
-        return "it is the name of the cluster's API or of a Service"
-    if name in known.masters and not is_near_master(source, known.masters):
-        return f"it is a master's name, and the node connects from {source}"
+        return address_refusal(name, node, known)
+    if name.split(".")[2:3] == ["svc"]:
+        return "it is the name of a Service"
+    # A master's --tls-san may be a wildcard.
+    wildcard = f"*.{name.partition('.')[2]}"
+    if name in known.masters or wildcard in known.masters or _is_api(name, known):
+        return _master_host_refusal(name, node, known)
+    return ""
+
+
+def _is_api(host: str, known: KnownHosts) -> bool:
+    return host in _HOSTS_OF_EVERY_MASTER or host in known.api
+
+
+def _master_host_refusal(host: str, node: Requester, known: KnownHosts) -> str:
+    """Returns why a node may not have a host that is in a master's certificate, or "" if it may.
+
+    A node on a master's machine may have the master's own hosts. Its root user can read the CA's key anyway.
+    """
+    if _is_api(host, known):
+        return "clients verify the cluster's API by it"
+    if not node.is_marked:
+        return "it belongs to a master, and the node lacks the label node-role.kubernetes.io/control-plane"
+    if not is_near_master(node.source, known.masters):
+        return f"it belongs to a master, and the node connects from {node.source}"
     return ""
 
 
 def is_near_master(source: str, masters: Collection[str]) -> bool:
-    """Whether a connection comes from a master's machine, perhaps through a load balancer there."""
+    """Whether a connection seems to come from a master's machine, perhaps through a load balancer there."""
     return _is_loopback(source) or source in masters
+
+
+def has_masters_name(name: str, masters: Collection[str]) -> bool:
+    """Whether a node has the name of a master or of its machine. A node's name is fixed when it joins."""
+    return name in masters and name not in _HOSTS_OF_EVERY_MASTER
 
 
 def is_on_master(name: str, addresses: Iterable[str], source: str, masters: Collection[str]) -> bool:
     """Whether a node with this name and these IP addresses shares a machine with a master."""
-    for address in addresses:
-        if _is_loopback(address):
-            # A whole cluster runs on one machine. Only the node that has the machine's name stands for it.
-            if _is_loopback(source) and name in masters:
-                return True
-        elif address in masters and (address == source or _is_loopback(source)):
-            return True
-    return False
+    if not has_masters_name(name, masters):
+        return False
+    if _is_loopback(source):
+        return any(address in masters or _is_loopback(address) for address in addresses)
+    return source in masters and any(address in masters for address in addresses)
 
 
 def _is_ip(host: str) -> bool:

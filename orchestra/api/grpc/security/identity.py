@@ -10,7 +10,7 @@ the stored credential, such as a join token or a node's key, with which the call
 """
 
 import contextlib
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
@@ -76,6 +76,7 @@ class IdentityService:
     hub: returns the AgentHub, which serves the node agents' connections. Only its informers are used here.
         It returns None unless this master is the leader (the master that runs the controllers).
     master_addresses: returns the HOST:PORT of each master's API.
+    shared_hosts: the virtual IPs and the host of --cluster-address, which lead to any master.
     """
 
     def __init__(
@@ -84,7 +85,9 @@ class IdentityService:
         objects: ObjectStore,
         hub: "Callable[[], AgentHub | None]",
         master_addresses: Callable[[], Iterable[str]] = tuple,
+        shared_hosts: Sequence[str] = (),
     ) -> None:
+        self._shared_hosts = shared_hosts
         self._master_addresses = master_addresses
         self._hub = hub
         self._gate = gate
@@ -141,8 +144,9 @@ class IdentityService:
         # Imported here, because a cluster whose nodes are never scraped does not need it.
         from orchestra.api.grpc.security.serving_certificates import issue
 
+        masters = list(self._master_addresses())
         return await issue(
-            self._gate, self._objects, self._master_addresses(), request.address, context.peer()
+            self._gate, self._objects, masters, self._shared_hosts, request.address, context.peer()
         )
 
     async def CreateToken(self, request: pb.TokenRequest, context: Context) -> pb.TokenResponse:

@@ -1,8 +1,9 @@
 """Gives the nodes on the masters' machines the label node-role.kubernetes.io/control-plane.
 
-Workloads that select this label often have wide permissions, so a node may not set it, and its word about its
-own address is not enough. The master also checks where the node's connection comes from. `identity.py` calls
-this module whenever an agent connects. As with kubeadm, the label is never removed automatically.
+Workloads that select this label often have wide permissions, and a labeled node may have a master's address
+in its serving certificate. So a node may not set it, and its word about its own address is not enough: it
+must also have a master's name, and connect from a master's address. `identity.py` calls this module whenever
+an agent connects. A Node is labeled only once, so an administrator can change or remove the label.
 """
 
 import contextlib
@@ -11,10 +12,10 @@ from collections.abc import Iterable
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE
-from orchestra.objects.nodes import CONTROL_PLANE_LABEL
+from orchestra.objects.nodes import CONTROL_PLANE_LABEL, CONTROL_PLANE_LABEL_ADDED, is_marked_as_master
 from orchestra.pb import core
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.auth.serving_names import canonical, canonical_set, is_near_master, is_on_master
+from orchestra.security.auth.serving_names import canonical, canonical_set, has_masters_name, is_on_master
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("access")
@@ -25,9 +26,15 @@ def source_of(peer: str) -> str:
     return "127.0.0.1" if peer.startswith("unix:") else canonical(peer.rpartition(":")[0])
 
 
+def _recorded_hosts(gate: Gate) -> list[str]:
+    """Returns the masters' names, and the hosts in their certificates. An older master records no hosts."""
+    masters = gate.keys.trust.masters
+    return [*gate.keys.hosts, *masters, *(host for each in masters.values() for host in each.hosts)]
+
+
 async def hosts_of_masters(gate: Gate, objects: ObjectStore, master_addresses: Iterable[str]) -> set[str]:
-    """Returns the names in this master's certificate, and the names and addresses of the other masters."""
-    hosts = [*gate.keys.hosts, *gate.keys.trust.masters]
+    """Returns the canonical names and addresses of all masters."""
+    hosts = _recorded_hosts(gate)
     hosts += [address.rpartition(":")[0] for address in master_addresses]
     # This has the IP addresses of the masters that are known by DNS names.
     with contextlib.suppress(NotFound):
@@ -40,20 +47,21 @@ async def label_if_on_master(
     gate: Gate, objects: ObjectStore, master_addresses: Iterable[str], name: str, peer: str
 ) -> None:
     """Labels the node `name`, whose agent calls from `peer`, if it shares a machine with a master."""
+    if not has_masters_name(name, canonical_set(_recorded_hosts(gate))):
+        return
     source = source_of(peer)
 
     def add_label(node: core.Node) -> bool:
         addresses = [canonical(each.address) for each in node.status.addresses if each.type == "InternalIP"]
-        is_missing = CONTROL_PLANE_LABEL not in node.metadata.labels
-        if not (is_missing and is_on_master(name, addresses, source, masters)):
+        if is_marked_as_master(node) or not is_on_master(name, addresses, source, masters):
             return False
         node.metadata.labels[CONTROL_PLANE_LABEL] = ""
+        node.metadata.annotations[CONTROL_PLANE_LABEL_ADDED] = "true"
         return True
 
     try:
         masters = await hosts_of_masters(gate, objects, master_addresses)
-        if is_near_master(source, masters):
-            # This store writes as the master itself, and not as the calling node.
-            await objects.guarded(guards=()).mutate(NODE, "", name, add_label)
+        # This store writes as the master itself, and not as the calling node.
+        await objects.guarded(guards=()).mutate(NODE, "", name, add_label)
     except ApiError as error:
         log.warning("cannot check whether a node needs the control plane's label", node=name, why=error)

@@ -4,18 +4,20 @@ Kubernetes has a CertificateSigningRequest for this, which somebody must approve
 `security/auth/serving_names.py` take the place of the approval, and nothing is stored.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from orchestra.api.grpc.security.master_nodes import hosts_of_masters, source_of
 from orchestra.base.errors import Forbidden, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
+from orchestra.objects.nodes import is_marked_as_master
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.serving_names import (
     KnownHosts,
+    Requester,
     address_refusal,
     canonical,
     canonical_set,
@@ -32,11 +34,17 @@ _LIFETIME_SECONDS: Final = 14 * 24 * 3600
 
 
 async def issue(
-    gate: Gate, objects: ObjectStore, master_addresses: Iterable[str], address: str, peer: str
+    gate: Gate,
+    objects: ObjectStore,
+    master_addresses: Sequence[str],
+    shared_hosts: Iterable[str],
+    address: str,
+    peer: str,
 ) -> pb.ServingCertificate:
     """Returns a certificate for the calling node, which listens at the IP `address`. Raises: ApiError.
 
     `master_addresses` has the HOST:PORT of each master, and `peer` is the one from which the node calls.
+    `shared_hosts` are the virtual IPs, and the host of the cluster's address.
     """
     caller = CALLER.get()
     name = caller.user.node
@@ -49,17 +57,24 @@ async def issue(
     node = nodes.get("", name)
     if node is None or all(each.address != address for each in node.status.addresses):
         raise Unavailable(f'the status of node "{name}" does not list the address {address[:64]} yet')
+    if not gate.keys.service_hosts:
+        raise Unavailable("this master does not know the address of the Service kubernetes yet")
+    # The cluster's address may simply be that of its only master, whose node then needs it too.
+    own_hosts = canonical_set(each.rpartition(":")[0] for each in master_addresses)
     others = (each for each in nodes.list() if each.metadata.name != name)
     known = KnownHosts(
-        api_service=canonical_set(gate.keys.service_hosts),
+        api=canonical_set(gate.keys.service_hosts) | (canonical_set(shared_hosts) - own_hosts),
         masters=await hosts_of_masters(gate, objects, master_addresses),
         nodes=canonical_set(
             each.address for other in others for each in other.status.addresses if each.type != "Hostname"
         ),
     )
-    source = source_of(peer)
+    requester = Requester(source_of(peer), is_marked_as_master(node))
     address = canonical(address)
-    refusals = {name: name_refusal(name, source, known), address: address_refusal(address, source, known)}
+    refusals = {
+        name: name_refusal(name, requester, known),
+        address: address_refusal(address, requester, known),
+    }
     omissions = [f"{host}: {why}" for host, why in refusals.items() if why]
     if omissions:
         log.warning("a node's serving certificate lacks a name", node=name, why="; ".join(omissions))

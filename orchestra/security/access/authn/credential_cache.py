@@ -373,6 +373,7 @@ class CredentialCache:
             # etcd, two masters may have the same name, and would then keep replacing each other's public key.
             if not self._is_registered or keys.name not in trust.masters:
                 trust_record.register_master(trust, keys.name, keys.public_key)
+                trust.masters[keys.name].hosts[:] = sorted(set(keys.hosts))
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
                 # `stage_max` is normally SECURE. It is OPEN if one of this master's ports cannot switch to

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from orchestra.base.steps import Steps, batches
+from orchestra.objects.nodes import CONTROL_PLANE_LABEL, CONTROL_PLANE_LABEL_ADDED
 from orchestra.objects.pods.network import ZONE_LABEL
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.resources import amount_of
@@ -21,23 +22,22 @@ from orchestra.pb import core, discovery
 
 # The limit on an endpoint's expected traffic, as a multiple of the average traffic per endpoint.
 _OVERLOAD_MAX: Final = 1.2
-_CONTROL_PLANE_LABELS: Final = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
+_CONTROL_PLANE_LABELS: Final = (CONTROL_PLANE_LABEL, "node-role.kubernetes.io/master")
 # `add_hints` yields to its caller after setting this many hints.
 _STEP_ENDPOINTS: Final = 500
 
 
 def capacity_of(node: core.Node | None) -> tuple[str, int] | None:
-    """Returns a node's zone and allocatable millicores, or None if it is unready or runs no workloads.
+    """Returns a node's zone and allocatable millicores, or None for an unready or control plane node.
 
-    Kubernetes leaves out every node with the control plane's label. But Orchestra's nodes with that label run
-    ordinary pods, unless the administrator has tainted them.
+    A node that Orchestra itself has given the control plane's label counts, because it runs ordinary pods.
     """
     if node is None or not is_ready(node):
         return None
     labels = node.metadata.labels
     allocatable = node.status.allocatable
-    is_reserved = any(taint.effect != "PreferNoSchedule" for taint in node.spec.taints)
-    if is_reserved and any(label in labels for label in _CONTROL_PLANE_LABELS):
+    is_labeled = any(label in labels for label in _CONTROL_PLANE_LABELS)
+    if is_labeled and CONTROL_PLANE_LABEL_ADDED not in node.metadata.annotations:
         return None
     # `string` is the text of the Quantity, such as "3500m".
     millicores = amount_of("cpu", allocatable["cpu"].string) if "cpu" in allocatable else 0
