@@ -7,20 +7,21 @@ calls `update_report` for later changes.
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import NODE
+from orchestra.objects.kinds import LEASE, NODE
 from orchestra.objects.names import (
     DEVICE_RESOURCES,
     dns_subdomain,
     is_restricted_node_label,
     self_assigned_node_label,
 )
-from orchestra.objects.nodes import AGENT_LABELS
+from orchestra.objects.nodes import AGENT_LABELS, LEASE_NAMESPACE
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
@@ -331,6 +332,15 @@ def is_node_up_to_date(node: core.Node | None, register: agent.Register) -> bool
     )
 
 
+async def _delete_stored_lease(objects: ObjectStore, name: str) -> None:
+    """Deletes a Lease from a restore or a former kubelet, because it would hide the node's derived Lease."""
+    try:
+        with suppress(NotFound):
+            await objects.delete(LEASE, LEASE_NAMESPACE, name)
+    except ApiError as error:
+        log.warning("cannot delete the outdated Lease of a node", node=name, why=error)
+
+
 async def write_node(objects: ObjectStore, register: agent.Register) -> str:
     """Creates or updates the agent's Node. Returns "", or the reason why the API rejects it.
 
@@ -350,6 +360,7 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
                 raise
             log.warning("admission has rejected an agent's update of its Node", node=name, why=error)
 
+    await _delete_stored_lease(objects, name)
     try:
         # Admission sees these writes as made by the user system:node:NAME, as it would for a kubelet.
         with writing_as(replace(authors.node_author(name), webhook_budget_seconds=WEBHOOK_BUDGET_SECONDS)):

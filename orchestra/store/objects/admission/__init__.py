@@ -28,7 +28,7 @@ from orchestra.store.objects.admission.plugins.network import (
     ServiceAllocation,
     ServiceRanges,
 )
-from orchestra.store.objects.admission.plugins.nodes import NewNodeTaint
+from orchestra.store.objects.admission.plugins.nodes import DerivedLeaseExists, NewNodeTaint
 from orchestra.store.objects.admission.plugins.pods import (
     DefaultTolerations,
     PodPriority,
@@ -74,6 +74,7 @@ def built_in_plugins(
         # Allows a claim to be expanded only if its StorageClass permits that.
         ClaimResize(lookups),
         DeviceAdminAccess(lookups),
+        DerivedLeaseExists(lookups),
         DefaultIngressClass(lookups),
         # These three only warn, for example about an ignored annotation or a class that does not exist.
         IngressWarnings(lookups),

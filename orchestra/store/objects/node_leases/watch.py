@@ -169,20 +169,23 @@ class LeaseWatch:
         return ObjectBatch(self.revision, events)
 
     def _lease_changed(self, event: ObjectEvent[Any]) -> Iterator[ObjectEvent[Any]]:
-        """Passes on the event of a stored Lease, which may hide or reveal the Lease of a node."""
+        """Passes on the event of a stored Lease, which may hide or reveal the Lease of a node.
+
+        It yields one event, because a client that resumed between two of the same revision would miss one.
+        """
         namespace, name = event.key.decode().split("/")[-2:]
         if namespace != LEASE_NAMESPACE:
             yield event
             return
         derived = self._derived.get(name)
-        if derived is not None and name not in self._replaced:
-            yield from self._event("DELETED", derived, event.revision)
-        self._replaced.add(name)
-        yield event
+        revealed = None if derived is None else next(self._event("MODIFIED", derived, event.revision), None)
         if event.type == "DELETED":
-            self._replaced.remove(name)
-            if derived is not None:
-                yield from self._event("ADDED", derived, event.revision)
+            self._replaced.discard(name)
+            yield revealed or event
+        else:
+            hides_derived = revealed is not None and name not in self._replaced
+            self._replaced.add(name)
+            yield event.with_object("MODIFIED", event.value) if hides_derived else event
 
     def _node_changed(self, event: ObjectEvent[Any]) -> Iterator[ObjectEvent[Any]]:
         name = event.key.decode().rpartition("/")[2]

@@ -246,7 +246,7 @@ class WriteChain:
             )
         except PreconditionsOutdated:
             written = WriteConflict(kv)
-        except (BadRequest, Forbidden, Invalid, NotFound):
+        except (AlreadyExists, BadRequest, Forbidden, Invalid, NotFound):
             # The refusal may be based on a cached object, such as a Namespace, that has changed since.
             if not request.preconditions or await self._store.holds(request.precondition_comparisons):
                 raise

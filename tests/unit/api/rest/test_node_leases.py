@@ -4,9 +4,12 @@ import asyncio
 
 import pytest
 
+from orchestra.base.errors import AlreadyExists
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.agents.nodes.registration import write_node
 from orchestra.objects.kinds import LEASE, NODE
 from orchestra.objects.nodes import AGENT_LABELS
+from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import coordination, core
 
 ALL = "/apis/coordination.k8s.io/v1/leases"
@@ -82,8 +85,6 @@ async def test_the_node_of_another_program_has_only_the_lease_that_it_creates(re
 
 @pytest.mark.parametrize("limit", [0, 1, 2, 3, 7])
 async def test_pages_have_stored_and_derived_leases_in_order(rest, limit):
-    for name in ("n2", "n4"):
-        await add_node(rest, name)
     for namespace, name in (
         ("default", "a"),
         ("kube-node-lease", "n2"),
@@ -91,6 +92,8 @@ async def test_pages_have_stored_and_derived_leases_in_order(rest, limit):
         ("zoo", "z"),
     ):
         await add_lease(rest, namespace, name)
+    for name in ("n2", "n4"):
+        await add_node(rest, name)
     found = []
     token = ""
     while True:
@@ -159,13 +162,24 @@ async def test_a_watch_resumes_after_any_event_without_a_gap(rest):
         start = watch.events[0]["object"]["metadata"]["resourceVersion"]
 
 
-async def test_a_stored_lease_takes_the_place_of_the_derived_one(rest):
-    async with rest.watching(f"{NODES}?watch=1") as watch:
+async def test_a_restored_copy_does_not_hide_the_lease_of_a_node(rest):
+    with pytest.raises(AlreadyExists):
         await add_lease(rest, "kube-node-lease", "n1")
+    await rest.objects.delete(NODE, "", "n1")
+    await add_lease(rest, "kube-node-lease", "n1")
+    assert await write_node(rest.objects, agent.Register(name="n1")) == ""
+    assert (await rest.ask("GET", f"{NODES}/n1")).json["spec"]["holderIdentity"] == "n1"
+
+
+async def test_deleting_a_stored_lease_reveals_the_derived_one_in_a_single_event(rest):
+    await add_lease(rest, "kube-node-lease", "n2")
+    await add_node(rest, "n2")
+    async with rest.watching(f"{NODES}?watch=1&fieldSelector=metadata.name=n2") as watch:
         await wait(rest, 10)
-        await rest.objects.delete(LEASE, "kube-node-lease", "n1")
+        await rest.objects.delete(LEASE, "kube-node-lease", "n2")
         await wait(rest, 1)
-    assert changes(watch) == ["ADDED n1", "DELETED n1", "ADDED n1", "DELETED n1", "ADDED n1"]
+    assert changes(watch) == ["ADDED n2", "MODIFIED n2"]
+    assert watch.events[1]["object"]["spec"]["holderIdentity"] == "n2"
 
 
 async def test_a_streaming_list_gets_bookmarks_and_ends_at_its_timeout(rest):

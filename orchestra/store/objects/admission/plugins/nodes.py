@@ -1,20 +1,24 @@
-"""The admission plugin for Nodes, which corresponds to Kubernetes' TaintNodesByCondition."""
+"""The admission plugins for Nodes and their Leases."""
 
 from typing import TYPE_CHECKING
 
-from orchestra.objects.kinds import NODE
+from orchestra.base.errors import AlreadyExists
+from orchestra.objects.kinds import LEASE, NODE
+from orchestra.objects.nodes import AGENT_LABELS, LEASE_NAMESPACE
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT
 from orchestra.store.objects.admission.contract import Plugin, Request
+from orchestra.store.objects.admission.lookups import LookupPlugin
 
 if TYPE_CHECKING:
-    from orchestra.pb import core
+    from orchestra.pb import coordination, core
 
 
 class NewNodeTaint(Plugin["core.Node"]):
     """Taints a Node that is created through the API as not ready, so that it gets no pods yet.
 
-    The taint is removed when the node agent (Orchestra's kubelet) connects to the control plane. If an agent
-    connects and has no Node yet, the control plane creates the Node itself, without this taint.
+    It corresponds to Kubernetes' TaintNodesByCondition. The taint is removed when the node agent (Orchestra's
+    kubelet) connects to the control plane. If an agent connects and has no Node yet, the control plane
+    creates the Node itself, without this taint.
     """
 
     kinds = (NODE,)
@@ -25,3 +29,19 @@ class NewNodeTaint(Plugin["core.Node"]):
         taints = request.obj.spec.taints
         if not any((each.key, each.effect) == (NOT_READY_TAINT, "NoSchedule") for each in taints):
             taints.add(key=NOT_READY_TAINT, effect="NoSchedule")
+
+
+class DerivedLeaseExists(LookupPlugin["coordination.Lease"]):
+    """Refuses to store the Lease of an agent's node, which exists already (see `objects/nodes/leases.py`).
+
+    A stored copy, such as one that Velero restores, would hide the derived Lease and never be renewed.
+    """
+
+    kinds = (LEASE,)
+
+    async def admit(self, request: "Request[coordination.Lease]") -> None:
+        if request.namespace == LEASE_NAMESPACE:
+            node = await self._lookups.get(request, NODE, request.name)
+            if node is not None and AGENT_LABELS in node.metadata.annotations:
+                message = f'{LEASE.resource} "{request.name}" already exists'
+                raise AlreadyExists(message, kind=LEASE.resource, name=request.name)
